@@ -230,7 +230,7 @@ impl ResumeRequest {
                 let report = Report::new(&driver.round(), &epoch.nodes).with_cause(cause);
                 // Dropping the driver releases the remaining keys. But it would also end the
                 // entries in a ledger, which protect any work that still relies on an evicted lock.
-                if epoch.node_table.has_any_evicted() {
+                if epoch.node_table.has_any_ledger() {
                     driver.transfer();
                 }
                 return Err(ResumeError::Lost { key, report });

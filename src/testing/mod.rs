@@ -455,9 +455,8 @@ impl MemoryNode {
 
     /// Evicts one key, as a full cache does. Returns whether it existed.
     ///
-    /// The node's first eviction starts the restart delay, if the client has one. From then on it
-    /// keeps a [ledger](crate::docs::hazards#eviction), from which clients restore an evicted
-    /// lock. A lock that was taken before that, and has not been renewed since, is lost.
+    /// From then on the node is a cache, with a [ledger](crate::docs::hazards#eviction) from which
+    /// clients restore every lock, also one that you [`forget`](Self::forget).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -465,7 +464,6 @@ impl MemoryNode {
     /// # use redquorum::testing::MemoryCluster;
     /// # let cluster = MemoryCluster::new(1);
     /// # let redlock = cluster.builder().build().await?;
-    /// cluster.node(0).evict("page:1");
     /// let guard = redlock.lock("order:1").await?;
     ///
     /// assert!(cluster.node(0).evict("order:1"));

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use harness::{Server, eventually_blocking};
 
-use crate::releases::BOTH_WAYS;
+use crate::peers::{KINDS, Peer};
+use crate::releases::{BOTH_WAYS, CURRENT, PREVIOUS};
 use crate::{redquorum_on, stdout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,6 +50,43 @@ fn an_evicted_lock_excludes_a_rival_of_another_version() {
             assert_eq!(output.status.code(), Some(code), "{rival}, {key}: {output:?}");
         }
     }
+}
+
+#[test]
+#[ignore = "make compat"]
+fn no_primitive_overlaps_through_an_upgrade_a_first_eviction_and_a_rollback() {
+    std::thread::scope(|scope| {
+        for kind in KINDS {
+            scope.spawn(move || upgrade_and_roll_back(kind));
+        }
+    });
+}
+
+fn upgrade_and_roll_back(kind: &str) {
+    const TTL_SECONDS: u64 = 10;
+    let server = cache();
+    let start = |version| Peer::with_ttl(version, &[server.url()], TTL_SECONDS);
+    let wait = format!("wait {kind}");
+
+    let mut old = start(PREVIOUS);
+    old.expect(&wait, "held");
+    assert!(!server.exists("locks:redquorum:ledger"));
+    let mut new = start(CURRENT);
+    new.expect("try plain", "refused");
+
+    // The old holder renews meanwhile, and so gets its entry.
+    std::thread::sleep(Duration::from_secs(TTL_SECONDS + 2));
+    evict(&server);
+    new.expect("try plain", "refused");
+    old.expect("release", "released");
+    new.expect(&wait, "held");
+
+    drop(old);
+    evict(&server);
+    let mut old = start(PREVIOUS);
+    old.expect("try plain", "refused");
+    new.expect("release", "released");
+    old.expect(&wait, "held");
 }
 
 /// The CLI of a version, with these arguments and then the script, if there is one.

@@ -1,4 +1,4 @@
-//! A client of all primitives that is built against both versions: `compat-peer NODES`.
+//! A client of all primitives that is built against both versions: `compat-peer NODES TTL_SECONDS`.
 //!
 //! It reads one command from each line of its input, and prints one line for it. Every primitive
 //! uses the key `pool:slot:0`.
@@ -24,7 +24,8 @@ async fn take(request: LockRequest<impl Guard>, waits: bool) -> Option<Box<dyn A
 async fn main() {
     let nodes = std::env::args().nth(1).expect("the nodes");
     let builder = Redlock::builder().nodes(nodes.split(',')).prefix("locks:");
-    let builder = builder.ttl(TIMEOUT).connect_timeout(TIMEOUT);
+    let ttl = std::env::args().nth(2).and_then(|it| it.parse().ok()).expect("the TTL");
+    let builder = builder.ttl(Duration::from_secs(ttl)).connect_timeout(TIMEOUT);
     let redlock = builder.reply_timeout(Duration::from_secs(5)).build().await.expect("a quorum");
     let mut guards = Vec::new();
     for line in std::io::stdin().lines() {

@@ -11,7 +11,7 @@ use crate::releases::BOTH_WAYS;
 
 const NAME: &str = "pool:slot:0";
 pub const KEY: &str = "locks:pool:slot:0";
-const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
+pub const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
 
 /// A running `peer.rs`.
 pub struct Peer {
@@ -22,8 +22,13 @@ pub struct Peer {
 
 impl Peer {
     pub fn start(version: &'static str, urls: &[String]) -> Self {
+        Self::with_ttl(version, urls, 60)
+    }
+
+    pub fn with_ttl(version: &'static str, urls: &[String], seconds: u64) -> Self {
         let mut command = Command::new(program(version, "compat-peer"));
-        command.arg(urls.join(",")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args([urls.join(","), seconds.to_string()]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("started");
         Self { version, replies: BufReader::new(child.stdout.take().expect("a pipe")), child }
     }

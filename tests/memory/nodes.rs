@@ -32,3 +32,21 @@ async fn in_memory_tokens_have_as_many_digits_as_real_ones() {
     let token = guard.fencing_token().expect("a token").as_u64();
     assert_eq!(token.to_string().len(), 16, "microseconds since 1970");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_nodes_first_eviction_loses_no_lock_and_pauses_none() {
+    let cluster = MemoryCluster::new(1);
+    let builder = cluster.builder().restart_delay(Duration::from_secs(10));
+    let redlock = builder.build().await.unwrap();
+    let mut guard = redlock.lock("k").await.unwrap();
+    let reader = redlock.rw_lock("rw").read().await.unwrap();
+
+    assert!(cluster.node(0).evict("k") && cluster.node(0).evict("rw"));
+
+    drop(redlock.try_acquire("other").await.unwrap());
+    for name in ["k", "rw"] {
+        assert!(redlock.try_acquire(name).await.unwrap_err().is_contention(), "{name}");
+    }
+    guard.extend(Duration::from_secs(10)).await.unwrap();
+    reader.release().await.unwrap();
+}

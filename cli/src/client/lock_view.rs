@@ -170,7 +170,7 @@ impl LockView {
     pub fn holder(&self) -> Option<String> {
         let holder = self.majority_holder()?.0.holder.clone();
         match self.inspection.readers() {
-            // Only a full cache's ledger still has them.
+            // Only a cache's ledger still has them.
             Some(0) => Some("readers".to_owned()),
             Some(readers) => Some(count(readers as usize, "reader")),
             None if self.inspection.is_revoked() => Some("a revoked or lost holder".to_owned()),

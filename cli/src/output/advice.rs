@@ -36,6 +36,6 @@ pub const USE_THEIR_NODES: &str = "use their nodes, or give an unrelated job its
                                    both take can have two holders";
 
 /// For a holder whose lock was evicted.
-pub const EVICTION_ADVICE: &str = "check what was done under the lock. A lock can be lost at \
-                                   a cache's first eviction; `redquorum doctor` says whether that \
+pub const EVICTION_ADVICE: &str = "check what was done under the lock. An evicted lock is lost \
+                                   if the ledger lacks it; `redquorum doctor` says whether that \
                                    can happen again";

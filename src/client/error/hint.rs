@@ -29,6 +29,7 @@ fn raise_ttl() -> String {
 pub(super) fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     new_term(failed, epoch)
         .or_else(|| hidden_uptime(failed, epoch))
+        .or_else(|| hidden_evictions(failed, epoch))
         .or_else(|| long_ttl(failed, epoch))
 }
 
@@ -79,9 +80,9 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     let (table, started) = (&epoch.node_table, failed.round.started());
     let is_delayed = |node: &NodeId| {
         let server = table.server_info(*node);
-        let has_lost_marker =
-            server.may_have_evicted_marker() && !table.last_verdict(*node).counts_grant(started);
-        server.evictions.are_delaying_grants(started) || has_lost_marker
+        let has_lost_own_key =
+            server.may_have_evicted_own_key() && !table.last_verdict(*node).counts_grant(started);
+        server.evictions.are_delaying_grants(started) || has_lost_own_key
     };
     let nodes: Vec<_> = epoch.quorum.all().filter(is_delayed).collect();
     let separator = epoch.option_separator(*nodes.first()?);
@@ -104,8 +105,9 @@ pub(super) fn evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
     if !nodes.iter().any(|node| table.server_info(*node).evictions.is_script_refused()) {
         return Some(Explanation::sentences(
             observed,
-            "This pause follows a server's first eviction, and under an allkeys policy also that of \
-             the client's own keys. If it returns, use volatile-lru, or another server for locks",
+            "This pause ends once the clients' ledger there is one restart delay old. An allkeys \
+             policy can evict that too: if the pause returns, use volatile-lru, or another server \
+             for locks",
         ));
     }
     Some(Explanation::sentences(
@@ -214,6 +216,17 @@ fn hides_uptime(node: NodeId, epoch: &Epoch) -> bool {
 pub(super) fn is_age_hidden(failed: &Failed, epoch: &Epoch) -> bool {
     let hides_time = |node| epoch.node_table.time(node, failed.at).is_none();
     delayed_nodes(failed, epoch).any(|node| hides_uptime(node, epoch) || hides_time(node))
+        || hidden_evictions(failed, epoch).is_some()
+}
+
+fn hidden_evictions(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {
+    let evictions = |node| epoch.node_table.server_info(node).evictions;
+    let node = delayed_nodes(failed, epoch)
+        .find(|node| evictions(*node).hidden_count_delays(failed.round.started()))?;
+    Some(Explanation::clauses(
+        format!("{node} does not show whether it has evicted keys, and its ledger of locks is new"),
+        "wait: this pause comes once for each prefix and each start of the server",
+    ))
 }
 
 fn hidden_uptime(failed: &Failed, epoch: &Epoch) -> Option<Explanation> {

@@ -44,8 +44,8 @@ pub enum ResumeError {
         #[source]
         report: Report,
     },
-    /// Too few nodes still hold this lock's key. The remaining keys are released, unless a node has
-    /// evicted keys. Rivals then stay out until the TTL ends, or until you call
+    /// Too few nodes still hold this lock's key. The remaining keys are released, unless a node can
+    /// evict keys. Rivals then stay out until the TTL ends, or until you call
     /// [`release_revoked`](crate::Redlock::release_revoked).
     Lost {
         /// The key on the servers.

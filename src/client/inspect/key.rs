@@ -30,7 +30,7 @@ impl Redlock {
     /// [`state`](Inspection::state) says whether that permit is in use, and each reports the
     /// waiters of the whole semaphore.
     ///
-    /// Nodes that cannot probe all slots at once, such as a full cache or a server without scripts,
+    /// Nodes that cannot probe all slots at once, such as a cache or a server without scripts,
     /// are asked for each of the 256 possible slots. Dropping the future changes nothing.
     ///
     /// # Errors
@@ -82,7 +82,7 @@ async fn probe_slots(
     key: &Key,
     slots: &Arc<[Key]>,
 ) -> Result<Option<Vec<usize>>, QueryError> {
-    if epoch.node_table.has_any_evicted() {
+    if epoch.node_table.has_any_ledger() {
         return Ok(None);
     }
 
@@ -99,8 +99,8 @@ async fn probe_slots(
         });
         return if is_refused { Ok(None) } else { Err(no_quorum(epoch, key, &probed)) };
     }
-    // The client may have learnt of an eviction meanwhile.
-    if epoch.node_table.has_any_evicted() {
+    // The client may have learnt of a ledger meanwhile.
+    if epoch.node_table.has_any_ledger() {
         return Ok(None);
     }
 

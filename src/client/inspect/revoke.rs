@@ -76,7 +76,7 @@ impl Redlock {
     /// Call it once that holder's work has stopped, if [`resume`](Self::resume) reports a loss.
     /// Releasing a guard does the same.
     ///
-    /// If a node has evicted keys, this frees the holder's lock even if it was not revoked, since a
+    /// If a node can evict keys, this frees the holder's lock even if it was not revoked, since a
     /// failed `resume` frees nothing there.
     ///
     /// If the future is dropped, the lock may or may not be freed.
@@ -84,7 +84,7 @@ impl Redlock {
         let epoch = self.connected().await;
         let Ok((key, owner)) = parts.read(&epoch.config) else { return false };
         let cleared = clear_tombstones(&epoch, &key, owner).await;
-        if epoch.node_table.has_any_evicted() {
+        if epoch.node_table.has_any_ledger() {
             let release = Operation::Release { key, owner, asks: false };
             Broadcast::operation(&epoch, epoch.quorum.all(), &release).all().await;
         }

@@ -162,36 +162,31 @@ impl Server {
         self.switch(|_| {});
     }
 
-    /// Evicts a key, and begins the ledger as the clients of a real server would. Returns whether
-    /// the key existed.
+    /// Evicts a key. Returns whether it existed. A real cache has its ledger from the first day, so
+    /// the first eviction here makes up for that.
     pub(crate) fn evict(&self, key: &Key) -> bool {
         self.with_store(|store, now| {
-            store.touch_ledger(route::ONLY_RUN, now);
+            if store.birth(route::ONLY_RUN, now).is_none() {
+                store.record_holders(route::ONLY_RUN, now);
+            }
             store.remove(key)
         })
     }
 
-    /// Evicts the ledger, which then begins anew.
+    /// Evicts the ledger, which then begins anew, and delays grants like any loss of data.
     pub(crate) fn evict_ledger(&self) {
         self.with_store(|store, now| {
             store.remove_ledger();
             store.touch_ledger(route::ONLY_RUN, now);
         });
+        self.set_age(Duration::ZERO);
     }
 
-    /// The server's vote eligibility, given the time since it last lost data, and its ledger's
-    /// birth.
+    /// The server's vote eligibility, given the time since it last lost data.
     fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
         let Some(delay) = delay else { return Eligibility::COUNTS };
-        let state = self.state.lock();
-        let (at, age) = state.memory;
-        let mut from = at.after(delay.min_age().saturating_sub(age));
-        if let Some(birth) = state.store.birth(route::ONLY_RUN, at) {
-            // The birth's time is rounded down.
-            let born = Instant::default().after(Duration::from_millis(birth.at + 1));
-            from = from.max(born.after(delay.min_age()));
-        }
-        Eligibility::CountsFrom(from)
+        let (at, age) = self.state.lock().memory;
+        Eligibility::CountsFrom(at.after(delay.min_age().saturating_sub(age)))
     }
 
     /// The earliest time to execute a call that arrives `now`.

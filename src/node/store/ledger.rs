@@ -91,6 +91,26 @@ impl Store {
         Birth::new(*born, now)
     }
 
+    /// Begins the ledger with an entry for each holder, as if clients had always kept it.
+    pub fn record_holders(&mut self, run: u64, now: Instant) {
+        self.touch_ledger(run, now);
+        for key in self.keys(now) {
+            let Some(Holder { value, remaining: Some(left) }) = self.holder(&key, now) else {
+                continue;
+            };
+            for owner in self.readers(&key, now) {
+                let left = self.reader_ttl(&key, owner, now).unwrap_or_default();
+                self.add_entry(&key, Party { owner, is_reader: true }, Ttl::unchecked(left), now);
+            }
+            let revoked = value.revoked();
+            if let HolderValue::Owner(owner) = revoked.as_ref().unwrap_or(&value) {
+                let entry =
+                    self.add_entry(&key, Party::exclusive(*owner), Ttl::unchecked(left), now);
+                entry.is_revoked = revoked.is_some();
+            }
+        }
+    }
+
     /// Updates the ledger behind an operation.
     pub fn record(
         &mut self,

@@ -170,7 +170,8 @@ pub(crate) fn describe_refused(nodes: NodeSet, epoch: &Epoch) -> Explanation {
 }
 
 fn is_flush(evidence: Evidence) -> bool {
-    matches!(evidence, Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately)
+    use Evidence::{MarkedLately, MarkerChanged, MarkerLost, NewLedger};
+    matches!(evidence, MarkerLost | MarkerChanged | MarkedLately | NewLedger)
 }
 
 fn is_delayed(node: NodeId, epoch: &Epoch) -> bool {
@@ -300,7 +301,7 @@ pub(crate) fn lost_in_eviction(round: &Round, owner: Owner, epoch: &Epoch) -> Op
         let is_delayed = !table.last_verdict(*node).counts_grant(epoch.clock.now());
         let was_flushed = is_delayed
             && server.delayed_by.is_some_and(is_flush)
-            && !server.may_have_evicted_marker();
+            && !server.may_have_evicted_own_key();
         server.evictions.have_begun() && !was_flushed
     };
     if round.quorum().is_reached_without(round.denied()) || round.is_revoked(owner) {

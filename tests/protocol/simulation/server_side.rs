@@ -9,7 +9,7 @@ use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::Operation;
 use redquorum::protocol::nodes::judge::Persistence;
 use redquorum::protocol::nodes::ledger::{
-    Births, EvictionCheck, EvictionReadings, EvictionSettings, Finding, ScriptReply,
+    EvictionCheck, EvictionReadings, EvictionSettings, Finding, ScriptReply,
 };
 
 pub fn eviction_settings(can_evict: bool) -> EvictionSettings {
@@ -77,23 +77,21 @@ impl EvictingServer<'_> {
         token_retention: Duration,
     ) -> EvictionReadings {
         let Self { store, run, evicted_keys, now } = self;
-        if check != EvictionCheck::Ledger {
-            let births = store.birth(run, now).map_or(Births::Absent, |_| Births::Found);
-            return EvictionReadings::Watch { check, births, evicted_keys: Some(evicted_keys) };
+        let evicted_keys = check.reads_count.then_some(evicted_keys);
+        if !check.keeps_ledger {
+            return EvictionReadings { check, evicted_keys, ..EvictionReadings::default() };
         }
 
         let Recorded { removed, birth, findings } =
             store.record(run, operation, token_retention, now);
         let script = birth.map(|birth| ScriptReply { birth, findings });
-        EvictionReadings::Ledger { script, removed: removed.into_iter().collect() }
+        EvictionReadings { check, evicted_keys, script, removed: removed.into_iter().collect() }
     }
 }
 
 /// The readings behind a batch of sets, from those behind two parts of it.
 pub fn joined(mut first: EvictionReadings, second: EvictionReadings) -> EvictionReadings {
-    if let EvictionReadings::Ledger { script: Some(script), .. } = &mut first
-        && let EvictionReadings::Ledger { script: Some(rest), .. } = second
-    {
+    if let (Some(script), Some(rest)) = (&mut first.script, second.script) {
         script.findings.extend(rest.findings);
     }
     first

@@ -96,7 +96,7 @@ async fn a_policy_that_can_evict_the_ledger_counts_until_it_is_changed() {
 
 #[tokio::test]
 async fn so_does_a_cache_that_cannot_keep_the_ledger() {
-    for quirks in [&[Omits("evicted_keys")], &[KeysInOneSlot]] {
+    for quirks in [&[KeysInOneSlot, Omits("evicted_keys")][..], &[KeysInOneSlot]] {
         Monitoring::during(async |monitoring| {
             let node = StandIn::before(cache("volatile-lru"), quirks);
             let redlock = connect(node.url()).await;
@@ -110,7 +110,7 @@ async fn so_does_a_cache_that_cannot_keep_the_ledger() {
 }
 
 #[tokio::test]
-async fn a_safe_cache_draws_one_warning_at_its_first_eviction_and_no_other() {
+async fn a_safe_cache_draws_a_warning_only_if_it_evicts_while_its_ledger_is_young() {
     let server = cache("volatile-ttl");
     let warnings =
         |it: &Monitoring| it.logs.text().lines().filter(|l| l.starts_with("WARN")).count();

@@ -13,7 +13,7 @@ use super::*;
 async fn an_evicted_lock_gets_no_second_holder() {
     let server = cache();
     let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
-    let guard = holder.acquire("k").await.expect("free");
+    let guard = holder.lock("k").without_keep_alive().await.expect("free");
 
     evict(&server);
     assert!(!server.exists("locks:k"));
@@ -43,8 +43,9 @@ async fn a_resume_that_fails_after_an_eviction_frees_nothing() {
 async fn a_loss_is_blamed_on_an_eviction_that_the_client_sees_only_afterwards() {
     let server = cache();
     let guard = client([server.url()]).await.acquire("k").await.expect("free");
-    // This stands for an eviction that a renewal finds before any probe does.
-    server.command(&["DEL", "locks:k"]);
+    // This stands for an eviction without an entry that a renewal finds before any probe does.
+    let delete = "redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, '+inf') redis.call('DEL', KEYS[2])";
+    server.command(&["EVAL", delete, "2", "locks:redquorum:ledger", "locks:k"]);
     guard.lost().await;
 
     evict(&server);
@@ -56,7 +57,7 @@ async fn a_loss_is_blamed_on_an_eviction_that_the_client_sees_only_afterwards() 
 async fn an_evicted_lock_gets_no_second_holder_that_has_just_started() {
     let servers = [(); 3].map(|()| cache());
     let urls = servers.each_ref().map(Server::url);
-    let guard = client(&urls).await.acquire("k").await.expect("free");
+    let guard = client(&urls).await.lock("k").without_keep_alive().await.expect("free");
 
     servers.iter().for_each(evict);
     assert_no_second_holder(&guard, &client(&urls).await).await;
@@ -66,8 +67,8 @@ async fn an_evicted_lock_gets_no_second_holder_that_has_just_started() {
 async fn an_evicted_permit_or_read_lock_is_not_given_away() {
     let server = cache();
     let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
-    let permit = holder.semaphore("s", 1).acquire().await.expect("free");
-    let reader = holder.rw_lock("rw").read().await.expect("free");
+    let permit = holder.semaphore("s", 1).acquire().without_keep_alive().await.expect("free");
+    let reader = holder.rw_lock("rw").read().without_keep_alive().await.expect("free");
 
     evict(&server);
     tokio::join!(
@@ -109,7 +110,7 @@ async fn a_server_that_begins_to_evict_while_the_client_runs_is_watched() {
     let policy = || rival.nodes()[0].eviction_policy.clone();
     eventually(SOON, "a probe", || policy().as_deref() == Some("volatile-lru")).await;
 
-    let guard = holder.acquire("k").await.expect("free");
+    let guard = holder.lock("k").without_keep_alive().await.expect("free");
     evict(&server);
     assert_no_second_holder(&guard, &rival).await;
 }
@@ -123,7 +124,7 @@ fn without_limit() -> ServerBuilder {
 async fn a_limit_that_is_set_between_two_probes_gives_no_second_holder() {
     let server = without_limit().start();
     let (holder, rival) = (client([server.url()]).await, client([server.url()]).await);
-    let guard = holder.acquire("k").await.expect("free");
+    let guard = holder.lock("k").without_keep_alive().await.expect("free");
 
     evict(&server);
     assert_no_second_holder(&guard, &rival).await;
@@ -199,14 +200,7 @@ async fn a_client_that_cannot_keep_the_ledger_gets_nothing_while_a_cache_evicts(
 }
 
 #[tokio::test]
-async fn a_cache_with_room_serves_at_once() {
-    let server = cache();
-    assert_serves_at_once(&client([server.url()]).await).await;
-    assert!(!server.exists("locks:redquorum:ledger"));
-}
-
-#[tokio::test]
-async fn only_the_first_client_after_an_eviction_waits() {
+async fn only_the_first_client_of_a_cache_that_has_evicted_waits() {
     let server = cache();
     evict(&server);
 
@@ -266,10 +260,9 @@ async fn a_reset_of_the_statistics_costs_one_delay_at_most() {
 async fn one_full_node_of_three_or_five_costs_only_its_own_vote() {
     for others in [2, 4] {
         let (full, others) = (cache(), ServerSet::start(others));
-        let redlock = client([full.url()].into_iter().chain(others.urls())).await;
-        clients::all_connected(&redlock).await;
-
         evict(&full);
+        let redlock = client([full.url()].into_iter().chain(others.urls())).await;
+
         assert_serves_at_once(&redlock).await;
         let has_no_vote = |votes: &[NodeVote]| matches!(votes[0], NodeVote::TooYoung { .. });
         until_status(&redlock, SOON, "the full node waits", has_no_vote).await;
@@ -292,23 +285,6 @@ async fn a_held_lock_is_renewed_while_other_keys_are_evicted() {
     eventually(SOON, "the page is evicted", || !server.exists("cached")).await;
     server.command(&["CONFIG", "SET", "maxmemory", "8mb"]);
 
-    let _other = redlock.acquire("other").await.expect("after the delay");
+    let _other = redlock.acquire("other").await.expect("free");
     assert!(guard.is_valid());
-}
-
-/// Only a server whose policy can evict is asked for its count.
-#[tokio::test]
-async fn a_lock_costs_a_further_command_only_on_a_server_that_can_evict() {
-    for (server, further) in [(Server::start(), 0), (cache(), 1), (without_limit().start(), 1)] {
-        let redlock = builder([server.url()]).ttl(ms(60_000)).build().await.expect("connected");
-        assert_serves(&redlock).await;
-
-        let before = server.commandstats("info");
-        for number in 0..100 {
-            let guard = redlock.acquire(format!("k{number}")).await.expect("free");
-            guard.release().await.expect("released");
-        }
-        // Probes and this test send a few of their own.
-        assert_eq!((server.commandstats("info") - before) / 100, further);
-    }
 }

@@ -86,16 +86,15 @@ async fn turning_eviction_off_or_resetting_its_count_frees_no_evicted_lock() {
 }
 
 #[tokio::test]
-async fn a_lock_from_before_the_first_eviction_gets_its_entry_with_its_next_extension() {
-    let server = cache();
+async fn a_lock_from_before_the_policy_gets_its_entry_with_its_next_extension() {
+    let server = Server::start();
     let holder = long_holder(server.url()).await;
     let mut guard = holder.acquire("k").await.expect("free");
-    server.command(&["PERSIST", "locks:k"]);
-    evict(&server);
-    server.command(&["PEXPIRE", "locks:k", "100000"]);
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    eventually(2 * SOON, "a probe finds the policy", || holder.nodes()[0].has_ledger).await;
     let rival = client([server.url()]).await;
 
-    guard.extend(LONG).await.expect("its first reply is held back for the script");
+    guard.extend(LONG).await.expect("extended");
     evict(&server);
     assert_serves(&rival).await;
     assert_held(rival.try_acquire("k").await);
@@ -106,7 +105,7 @@ async fn a_server_that_hides_its_policy_gives_no_second_holder() {
     let node = StandIn::start(&[Omits("maxmemory")]);
     node.server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     let (holder, rival) = (client([node.url()]).await, client([node.url()]).await);
-    let guard = holder.acquire("k").await.expect("free");
+    let guard = holder.lock("k").without_keep_alive().await.expect("free");
 
     evict(&node.server);
     assert_no_second_holder(&guard, &rival).await;

@@ -10,6 +10,7 @@ mod departed_replicas;
 mod every_kind;
 mod evictions;
 mod faulty_set_ifeq;
+mod first_day;
 mod full_caches;
 mod group_delay;
 mod healthy;

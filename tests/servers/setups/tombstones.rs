@@ -113,7 +113,8 @@ async fn a_tombstone_on_a_full_cache_outlasts_its_own_eviction() {
     let guard = watchful_holder([server.url()]).await.acquire("k").await.expect("free");
     let rival = client([server.url()]).await;
 
-    // The lock has no entry yet.
+    // As if an `allkeys` policy had evicted both.
+    server.command(&["DEL", "locks:redquorum:ledger"]);
     evict(&server);
     soon(guard.lost()).await;
     eventually(SOON, "the tombstone", || has_tombstone(&server)).await;

@@ -154,6 +154,11 @@ impl Permissions {
         })
     }
 
+    /// Whether some command is, or may be, missing.
+    pub(super) fn are_restricted(&self) -> bool {
+        self.needs_check || self.no_time || !self.missing.is_empty()
+    }
+
     /// Tests which native compare-and-set and compare-and-delete commands work, in one round trip.
     ///
     /// Without scripts, all of them are tried, unless the server's version has a faulty one. With

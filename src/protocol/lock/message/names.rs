@@ -48,7 +48,7 @@ helper_keys! {
     PROBE_COUNTERS_KEY = "redquorum:beat";
     /// The key of the sorted set of node lists in use, without the client's prefix.
     LISTS_KEY = "redquorum:lists";
-    /// The key of the ledger on a server that evicts, without the client's prefix.
+    /// The key of the ledger on a server that may evict, without the client's prefix.
     LEDGER_KEY = "redquorum:ledger";
     /// The key of a replicated group's term record, without the client's prefix.
     TERM_KEY = "redquorum:term";

@@ -83,7 +83,7 @@ fn the_marker_is_read_behind_a_write_unless_this_connection_tracks_it() {
 }
 
 fn no_readings() -> Readings {
-    let evictions = EvictionReadings::Ledger { script: None, removed: Vec::new() };
+    let evictions = EvictionReadings::default();
     Readings { evictions, marker: None, replication: None }
 }
 

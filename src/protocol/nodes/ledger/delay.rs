@@ -13,9 +13,17 @@ const LONGEST_STEP: Duration = Duration::from_secs(3);
 const BURST: Duration = Duration::from_secs(10);
 
 /// A possible loss, which was `age` ago at the time `at`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::protocol::nodes) struct Loss {
     pub(in crate::protocol::nodes) at: Instant,
     pub(in crate::protocol::nodes) age: Duration,
+}
+
+impl Loss {
+    /// When a restart delay of this length ends for it, or `at` if that was earlier.
+    pub(super) fn delay_ends(self, delay: Duration) -> Instant {
+        self.at.after(delay.saturating_sub(self.age))
+    }
 }
 
 /// The latest such delay.
@@ -36,19 +44,19 @@ impl EvictionDelay {
         if self.has_persisted { self.ends } else { Instant::default() }
     }
 
-    /// Applies a loss that was `age` ago. `delay` is the length of a restart delay.
-    pub(super) fn handle_loss(&mut self, age: Duration, delay: Duration, now: Instant) -> Loss {
-        if age < delay {
-            let ends = self.ends.max(now.after(delay - age));
-            *self = Self { began: now, ends, has_persisted: false };
+    /// Applies a loss, and returns it. `delay` is the length of a restart delay.
+    pub(super) fn handle_loss(&mut self, loss: Loss, delay: Duration) -> Loss {
+        if loss.age < delay {
+            let ends = self.ends.max(loss.delay_ends(delay));
+            *self = Self { began: loss.at, ends, has_persisted: false };
         }
-        Loss { at: now, age }
+        loss
     }
 
     /// Applies an eviction that no ledger covers. Returns `None` if the running delay suffices.
     pub(super) fn handle_eviction(&mut self, delay: Duration, now: Instant) -> Option<Loss> {
         if !self.covers(now) {
-            return Some(self.handle_loss(Duration::ZERO, delay, now));
+            return Some(self.handle_loss(Loss { at: now, age: Duration::ZERO }, delay));
         }
 
         self.has_persisted |= now.since(self.began) >= BURST.min(delay);

@@ -10,8 +10,8 @@ use crate::protocol::lock::message::{Auxiliary, NodeFault, Operation, Owner, Rea
 const STEPS_PER_PRUNING: usize = 8;
 const MAX_PRUNED: usize = 1_000;
 
-/// When the ledger of a server process began. No grant counts until it is one restart delay old:
-/// by then, every holder has an entry or has expired.
+/// When the ledger of a server process began. Once it is one restart delay old, every holder has
+/// an entry or has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Birth {
     /// The server's time, in milliseconds.

@@ -36,6 +36,7 @@ impl Episode {
                 | Evidence::Undated
                 | Evidence::WentBack
                 | Evidence::Evicted
+                | Evidence::NewLedger
         );
         if is_delayed && (is_follow_up || now.since(self.reported_at) < SAME_EVENT_WINDOW) {
             return false;

@@ -188,8 +188,11 @@ impl Memory {
     pub fn handle_evictions(&mut self, news: EvictionNews, now: Instant) -> Option<Evidence> {
         let delay = self.delay.map(RestartDelay::min_age).unwrap_or_default();
         let loss = self.evictions.handle(news, delay, now)?;
-        let bound = AgeBound { age: Some(loss.age), cause: Evidence::Evicted, ..AgeBound::none() };
-        self.postpone_vote(&bound, loss.at)
+        let cause =
+            if self.evictions.have_begun() { Evidence::Evicted } else { Evidence::NewLedger };
+        let bound = AgeBound { age: Some(loss.age), cause, ..AgeBound::none() };
+        // The delay of a ledger's birth may be long over.
+        self.postpone_vote(&bound, loss.at).filter(|_| now < self.votes_from)
     }
 
     /// What is known of the node's evictions.
@@ -372,7 +375,7 @@ impl Memory {
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
             || self.uptime_shows_restart(reading);
         let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.probe_count);
-        let hides_evictions = restarted && self.evictions.handle_restart();
+        let hides_evictions = restarted && self.evictions.handle_restart(reading.eviction_settings);
 
         let mut is_durable_restart = false;
         if let Some(run) = reading.run {

@@ -223,8 +223,10 @@ pub enum Evidence {
     MarkerChanged,
     /// The node's clock was stepped, which makes keys expire early or late.
     ClockSet,
-    /// The node has evicted a key that no ledger covers: its first, or the ledger itself.
+    /// The node has evicted a key, and its ledger is too young or missing.
     Evicted,
+    /// The node has lost its ledger, or hides whether it has evicted a key before that began.
+    NewLedger,
 }
 
 impl fmt::Display for Evidence {
@@ -249,6 +251,10 @@ impl fmt::Display for Evidence {
             }
             Self::ClockSet => "its clock has jumped",
             Self::Evicted => "it has evicted keys",
+            Self::NewLedger => {
+                "the ledger that clients keep on it is new, as on first use, or after a flush or \
+                 an eviction"
+            }
         })
     }
 }

@@ -38,7 +38,7 @@ impl Driver {
             self.watched.lost_by(self.epoch.clock.now()).filter(|why| *why != Lost::Released)?;
         self.is_loss_logged = true;
         let cause = self.extension_failure();
-        // A later probe may still find the reason, such as a server's first eviction.
+        // A later probe may still find the reason, such as a flush.
         let is_open = cause.as_ref().is_some_and(|cause| cause.kind == CauseKind::Other)
             && self.obstacle.is_some_and(|obstacle| is_unexplained(obstacle, &self.epoch));
         if is_open {

@@ -2,7 +2,6 @@
 
 use redquorum::node::store::Entries;
 use redquorum::protocol::lock::message::{HolderValue, Operation, Reply};
-use redquorum::protocol::nodes::ledger::EvictionCheck;
 
 use super::counters::Seen;
 use super::invariants::{self, Invariant, require};
@@ -20,7 +19,7 @@ impl World {
     /// `None` unless the ledger follows a call of some owner.
     pub fn before_ledger(&mut self, server: usize, call: usize) -> Option<Before> {
         let Call { owner, readback, ref operation, .. } = self.calls[call];
-        if owner == NO_OWNER || readback.evictions != EvictionCheck::Ledger {
+        if owner == NO_OWNER || !readback.evictions.keeps_ledger {
             return None;
         }
         let place = &mut self.servers[server];

@@ -4,7 +4,7 @@
 use redquorum::protocol::lock::NodeId;
 use redquorum::protocol::lock::message::{Auxiliary, Operation, Reply};
 use redquorum::protocol::nodes::judge::Readings;
-use redquorum::protocol::nodes::ledger::{EvictionCheck, EvictionReadings, Readback};
+use redquorum::protocol::nodes::ledger::{EvictionReadings, Readback};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::draw::PerMille;
@@ -33,7 +33,7 @@ impl World {
     /// its entry needs none, and so is executed twice.
     pub fn lacks_script(&mut self, call: usize) -> bool {
         let Call { readback, ref operation, .. } = self.calls[call];
-        let may_lack = readback.evictions == EvictionCheck::Ledger && operation.releases();
+        let may_lack = readback.evictions.keeps_ledger && operation.releases();
         may_lack
             && self.plan.missing_scripts > PerMille(0)
             && self.draw.happens(self.plan.missing_scripts)
@@ -98,7 +98,7 @@ impl World {
         };
         let Connection { client, node, .. } = self.connections[self.calls[carrier].connection];
         let (link, now) = (self.link_of(client, node), self.client_now(client));
-        if replies.len() > 1 && matches!(readings.evictions, EvictionReadings::Ledger { .. }) {
+        if replies.len() > 1 && readings.evictions.check.keeps_ledger {
             self.counters.add(Seen::BatchRecorded);
         }
 

@@ -3,7 +3,7 @@
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::Operation;
-use redquorum::protocol::nodes::ledger::{Births, EvictionReadings, Finding, Removed};
+use redquorum::protocol::nodes::ledger::{EvictionReadings, Finding, Removed};
 
 use super::bugs::Bug;
 use crate::simulation::server_side::without_conflict;
@@ -16,20 +16,14 @@ pub fn falsify_ledger(
     now: Instant,
 ) {
     let Some(bug) = bug else { return };
-    match readings {
-        EvictionReadings::Watch { births, evicted_keys, .. } => {
-            if bug == Bug::OnlyProbesSeeEvictions {
-                (*births, *evicted_keys) = (Births::Absent, Some(0));
-            }
-        }
-        EvictionReadings::Ledger { script, removed } => {
-            if bug == Bug::ReleaseIgnoresEntry {
-                removed.fill(Removed::Nothing);
-            }
-            for finding in script.iter_mut().flat_map(|script| &mut script.findings) {
-                *finding = falsify(bug, finding.clone(), store, operation, now);
-            }
-        }
+    if bug == Bug::OnlyProbesSeeEvictions {
+        readings.evicted_keys = Some(0);
+    }
+    if bug == Bug::ReleaseIgnoresEntry {
+        readings.removed.fill(Removed::Nothing);
+    }
+    for finding in readings.script.iter_mut().flat_map(|script| &mut script.findings) {
+        *finding = falsify(bug, finding.clone(), store, operation, now);
     }
 }
 

@@ -8,7 +8,6 @@ use redquorum::protocol::lock::fencing::FencingToken;
 use redquorum::protocol::lock::message::{HolderValue, Owner, Reply};
 use redquorum::protocol::lock::verdict::UnsafeSetup;
 use redquorum::protocol::nodes::judge::Readings;
-use redquorum::protocol::nodes::ledger::EvictionReadings;
 use redquorum::protocol::nodes::restart::{PROBE_VALIDITY, Role};
 use redquorum::protocol::primitives::holder::{LockState, Occupancy, lock_state};
 
@@ -40,7 +39,7 @@ impl World {
 
         let is_soon = self.now.since(self.servers[self.route[0]].started) < Duration::from_secs(5);
         let is_cache = self.settings.can_evict && self.servers[self.route[0]].evicted_keys > 0;
-        let has_ledger = matches!(readings.evictions, EvictionReadings::Ledger { .. });
+        let has_ledger = readings.evictions.check.keeps_ledger;
         let seen = [
             (Seen::ReplicaGranted, is_replica),
             (Seen::AlternationNoticed, has_returned),
@@ -48,6 +47,8 @@ impl World {
             (Seen::GrantedAfterDurableRestart, counts && is_soon),
             (Seen::ServedUnderNewRules, counts && client.has_new_rules),
             (Seen::LedgerOnHiddenPolicy, counts && has_ledger && self.settings.hides_policy),
+            (Seen::LedgerOnHiddenCount, counts && is_cache && self.settings.hides_evictions),
+            (Seen::CountVouched, counts && has_ledger && readings.evictions.check.reads_count),
             (Seen::ServedWithoutScript, counts && is_cache && self.settings.forbids_script()),
         ];
         for (seen, _) in seen.into_iter().filter(|(_, has_happened)| *has_happened) {
@@ -125,8 +126,7 @@ impl World {
         readings: &Readings,
     ) -> Result<(), Violation> {
         // An inspection is not repeated if its script has failed.
-        let has_failed =
-            matches!(readings.evictions, EvictionReadings::Ledger { script: None, .. });
+        let has_failed = readings.evictions.check.keeps_ledger && !has_script_run(readings);
         if self.holder() != Some(owner) || has_failed {
             return Ok(());
         }
@@ -153,5 +153,5 @@ impl World {
 }
 
 fn has_script_run(readings: &Readings) -> bool {
-    matches!(readings.evictions, EvictionReadings::Ledger { script: Some(_), .. })
+    readings.evictions.script.is_some()
 }

@@ -234,7 +234,7 @@ impl World {
         let operation = part.request().operation.clone();
         let readings = self.read_back(index, server, readback, &operation);
         let is_overlooked =
-            readback.evictions == EvictionCheck::None && self.has(Bug::CountsGrantBehindProbe);
+            readback.evictions == EvictionCheck::NONE && self.has(Bug::CountsGrantBehindProbe);
         let overlooked = match &part {
             Part::Answered(_, reply) if is_overlooked => Some(reply.clone()),
             _ => None,
@@ -262,8 +262,7 @@ impl World {
                 self.check_inspection(index, server, holder, reply, &readings)
             }
             (Operation::Release { owner, .. }, _) => {
-                let is_removed =
-                    reply.answers_release() && readback.evictions == EvictionCheck::Ledger;
+                let is_removed = reply.answers_release() && readback.evictions.keeps_ledger;
                 if is_removed { self.check_released(server, *owner) } else { Ok(()) }
             }
             _ if operation.extends() => {

@@ -21,6 +21,10 @@ counters! {
     ConfirmUnsupported,
     /// The ledger protected a lock on a server that hides its policy.
     LedgerOnHiddenPolicy,
+    /// A client was served on a cache that has evicted keys, and hides their count.
+    LedgerOnHiddenCount,
+    /// A grant counted beside a young ledger, because the count was 0.
+    CountVouched,
     /// A client was served on a cache that forbids the ledger's script.
     ServedWithoutScript,
     /// An extension found that a waiter had taken its evicted key.

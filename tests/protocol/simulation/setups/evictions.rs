@@ -3,7 +3,7 @@
 use redquorum::protocol::lock::message::{NodeFault, Operation};
 use redquorum::protocol::nodes::judge::Observation;
 use redquorum::protocol::nodes::ledger::{
-    Birth, Births, DatedCount, EvictionCheck, EvictionReadings, Finding, Removed, ScriptError,
+    Birth, DatedCount, EvictionCheck, EvictionReadings, Finding, Removed, ScriptError,
 };
 use redquorum::protocol::nodes::restart::{Id, Run};
 
@@ -21,6 +21,8 @@ impl World {
     fn falsify_birth(&self, birth: Birth) -> Birth {
         if self.has(Bug::IgnoresLedgersAge) {
             Birth::new(birth.at, u64::MAX / 2_000_000)
+        } else if self.has(Bug::IgnoresLostLedger) {
+            Birth { at: 0, ..birth }
         } else {
             birth
         }
@@ -37,6 +39,9 @@ impl World {
         }
         if self.has(Bug::TrustsHiddenPolicy) && self.settings.hides_policy {
             reading.eviction_settings = Some(eviction_settings(false));
+        }
+        if self.has(Bug::TrustsHiddenCount) && self.settings.hides_evictions {
+            reading.evicted_keys = Some(0);
         }
         if is_off {
             reading.evicted_keys = Some(0);
@@ -96,78 +101,62 @@ impl World {
         check: EvictionCheck,
         operation: &Operation,
     ) -> EvictionReadings {
-        if check == EvictionCheck::Ledger {
-            // Now and then it fails, as after `SCRIPT FLUSH`.
-            let fails = self.settings.script_error.is_some() || self.draw.chance(30);
-            if fails || (operation.releases() && self.has(Bug::ReleaseLeavesEntry)) {
-                let removed = vec![if fails { Removed::Unknown } else { Removed::Nothing }];
-                return EvictionReadings::Ledger { script: None, removed };
-            }
-        }
+        // Now and then the script fails, as after `SCRIPT FLUSH`.
+        let fails =
+            check.keeps_ledger && (self.settings.script_error.is_some() || self.draw.chance(30));
+        let leaves_entry = operation.releases() && self.has(Bug::ReleaseLeavesEntry);
+        let executed =
+            EvictionCheck { keeps_ledger: check.keeps_ledger && !fails && !leaves_entry, ..check };
 
         let retention = self.clients[index].task.token_retention();
         let server = &mut self.servers[server];
         let (run, evicted_keys) = (server.ledger_run(self.settings), server.evicted_keys);
         let server = EvictingServer { store: &mut server.store, run, evicted_keys, now: self.now };
-        let mut readings = server.read(check, operation, retention);
-        self.withhold_readings(&mut readings);
-        if let EvictionReadings::Ledger { script: Some(script), .. } = &readings
-            && script.findings.contains(&Finding::Displaced)
-        {
+        let mut readings =
+            EvictionReadings { check, ..server.read(executed, operation, retention) };
+        if executed != check {
+            readings.removed = vec![if fails { Removed::Unknown } else { Removed::Nothing }];
+        }
+        if check.reads_count && !self.has_healed && self.draw.chance(10) {
+            readings.evicted_keys = None;
+        }
+
+        if readings.script.as_ref().is_some_and(|it| it.findings.contains(&Finding::Displaced)) {
             self.seen.insert(Seen::Displaced);
         }
         self.falsify_readings(&mut readings, operation);
         readings
     }
 
-    /// A user that may not run the script may not read the ledger either, and any reading can fail.
-    fn withhold_readings(&mut self, readings: &mut EvictionReadings) {
-        let EvictionReadings::Watch { check, births, evicted_keys } = readings else { return };
-        if let Some(error) = self.settings.script_error.filter(|error| error.is_withheld) {
-            *births = Births::of_error(error);
-        }
-        if *check != EvictionCheck::None && !self.has_healed && self.draw.chance(10) {
-            if self.draw.chance(500) {
-                *births = Births::of_error(NO_REPLICAS);
-            } else {
-                *evicted_keys = None;
-            }
-        }
-    }
-
     fn falsify_readings(&self, readings: &mut EvictionReadings, operation: &Operation) {
-        match readings {
-            EvictionReadings::Watch { check, births, evicted_keys } => {
-                if self.has(Bug::ReadsNoBirthBehindWrites) {
-                    *births = Births::Absent;
+        let ignores_count = if readings.check.keeps_ledger {
+            Bug::ReadsNoCountBehindGrants
+        } else {
+            Bug::IgnoresCountWithoutScript
+        };
+        if self.has(ignores_count)
+            || (self.has(Bug::TrustsHiddenCount) && self.settings.hides_evictions)
+        {
+            readings.evicted_keys = Some(0);
+        }
+
+        let Some(script) = &mut readings.script else { return };
+        script.birth = self.falsify_birth(script.birth);
+        for finding in &mut script.findings {
+            let is_ignored = match finding {
+                Finding::KeyGone => self.has(Bug::IgnoresEvictedGrant),
+                Finding::Rival(_) if operation.owner().is_none() => {
+                    self.has(Bug::InspectionIgnoresLedger)
                 }
-                if self.has(match check {
-                    EvictionCheck::Count => Bug::IgnoresCountWithoutScript,
-                    _ => Bug::ReadsNoCountBehindGrants,
-                }) {
-                    *evicted_keys = Some(0);
-                }
+                Finding::Rival(_) => self.has(Bug::IgnoresRivalEntries),
+                Finding::Token { .. } => self.has(Bug::KeepsNoTokens),
+                _ => false,
+            };
+            if is_ignored {
+                *finding = without_conflict(finding);
+            } else if *finding == Finding::Displaced && self.has(Bug::IgnoresWaitersKey) {
+                *finding = Finding::Restored;
             }
-            EvictionReadings::Ledger { script: Some(script), .. } => {
-                script.birth = self.falsify_birth(script.birth);
-                for finding in &mut script.findings {
-                    let is_ignored = match finding {
-                        Finding::KeyGone => self.has(Bug::IgnoresEvictedGrant),
-                        Finding::Rival(_) if operation.owner().is_none() => {
-                            self.has(Bug::InspectionIgnoresLedger)
-                        }
-                        Finding::Rival(_) => self.has(Bug::IgnoresRivalEntries),
-                        Finding::Token { .. } => self.has(Bug::KeepsNoTokens),
-                        _ => false,
-                    };
-                    if is_ignored {
-                        *finding = without_conflict(finding);
-                    } else if *finding == Finding::Displaced && self.has(Bug::IgnoresWaitersKey) {
-                        *finding = Finding::Restored;
-                    }
-                }
-            }
-            EvictionReadings::Ledger { script: None, .. } => {}
         }
     }
 }

@@ -40,6 +40,9 @@ pub enum Fault {
     EvictOther,
     /// A waiter reserves the lock's key as soon as that is evicted.
     EvictAndReserve,
+    /// An application deletes the lock's key by a pattern, which may match the ledger too.
+    Sweep,
+    SweepWithLedger,
     /// A job's records are evicted, with all other keys.
     EvictRecords,
     /// An operator deletes the record of a job's success.
@@ -87,6 +90,8 @@ impl Kind {
                 EvictLedger,
                 EvictOther,
                 EvictAndReserve,
+                Sweep,
+                SweepWithLedger,
                 RivalEntry,
                 EvictionSetting,
                 ResetStatistics,
@@ -162,6 +167,12 @@ impl World {
             | Fault::EvictOther
             | Fault::EvictAndReserve
             | Fault::EvictRecords => self.evict(primary, fault),
+            Fault::Sweep => _ = self.servers[primary].store.remove(&self.key),
+            Fault::SweepWithLedger => {
+                self.servers[primary].store.remove(&self.key);
+                self.servers[primary].store.remove_ledger();
+                self.hidden_loss_until = self.now.after(TTL);
+            }
             Fault::DeleteRecord => self.delete_record(primary),
             Fault::EvictionSetting => self.switch_eviction(),
             Fault::ResetStatistics => self.servers[primary].evicted_keys = 0,
@@ -253,24 +264,42 @@ impl World {
                 let is_watched = self.settings.keeps_policy
                     || self.settings.hides_policy
                     || self.clients.iter().all(knows);
-                // No client notices an eviction that its server does not count.
-                self.settings.can_evict && is_watched && !self.settings.hides_evictions
+                // Without a ledger, no client notices an eviction that its server does not count.
+                let is_hidden =
+                    self.settings.hides_evictions && self.settings.script_error.is_some();
+                self.settings.can_evict && is_watched && !is_hidden
             }
             // A client misses eviction that is turned on and off between two of its probes.
             Fault::EvictionSetting if self.settings.can_evict => {
                 self.clients.iter().all(|client| client.probed > self.evicts_since)
             }
-            // A reset hides evictions while the server has no ledger, and an entry needs one.
-            Fault::ResetStatistics | Fault::RivalEntry => {
-                let run = primary.ledger_run(self.settings);
-                primary.store.birth(run, self.now).is_some()
+            // Until the ledger is one restart delay old, a lock may depend on the count.
+            Fault::ResetStatistics | Fault::Sweep => self.ledger_age() > Some(2 * TTL),
+            // Only a client that has known this ledger can tell the next one from the first.
+            Fault::SweepWithLedger => {
+                let knows = |client: &Client| {
+                    let evictions = client.task.judge.memory().evictions();
+                    client.server.is_some()
+                        && evictions.need_ledger()
+                        && !evictions.is_ledger_missing()
+                };
+                self.ledger_age().is_some() && self.clients.iter().all(knows)
             }
-            // Or it takes the restart of a cache for a durable one.
+            Fault::RivalEntry => self.ledger_age().is_some(),
+            Fault::Restart if self.kind == Kind::Cache && self.now <= self.hidden_loss_until => {
+                false
+            }
+            // A client that has missed the policy takes the restart of a cache for a durable one.
             Fault::Restart if self.settings.disk.is_durable() => {
                 self.clients.iter().all(|client| client.probed > self.evicts_since)
             }
             _ => true,
         }
+    }
+
+    fn ledger_age(&self) -> Option<Duration> {
+        let primary = &self.servers[self.route[0]];
+        Some(primary.store.birth(primary.ledger_run(self.settings), self.now)?.age)
     }
 
     fn promote(&mut self, primary: usize) {

@@ -145,7 +145,7 @@ fn draw_settings(draw: &mut Draw, kind: Kind) -> Settings {
         can_evict: (is_cache && draw.chance(700)) || (kind == Kind::Jobs && draw.chance(150)),
         keeps_policy: is_cache && draw.chance(400),
         hides_policy: is_cache && draw.chance(200),
-        hides_evictions: is_cache && draw.chance(50),
+        hides_evictions: is_cache && draw.chance(150),
         evicts_all_keys: draw.chance(500),
         script_error: draw.chance(200).then(|| draw.pick(&[CROSS_SLOT, NO_PERMISSION])),
         disk,

@@ -49,8 +49,8 @@ const WHY_IF_ALLOWED: &str = "with eviction=allow, a lock that it evicts can get
                               most nodes can evict";
 
 const FIX_IF_ALLOWED: &str = "remove eviction=allow from every client, cron jobs included. While \
-                              one has it, any evicted lock can get a second holder. Clients of \
-                              0.3.0 or newer go on locking without it";
+                              one has it, any evicted lock can get a second holder. Clients go \
+                              on locking without it";
 
 /// The finding, with the explanation and the fix that fit the node's address.
 fn explained(mut finding: Finding, endpoint: &Endpoint) -> Finding {

@@ -372,8 +372,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::eviction_armed,
-        "it evicts nothing now. If it ever gets a maxmemory, it can evict the records of jobs, and \
-         the locks that are held at its first eviction"
+        "it evicts nothing now. If it ever gets a maxmemory, it can evict the records of jobs. \
+         So that it can lose no lock then, each lock already costs it a further script"
     ),
     check!(
         "no-failover",
@@ -599,9 +599,8 @@ pub const CHECKS: &[Check] = &[
         Unaffected,
         Needs::Info("maxmemory-policy"),
         memory::safe_cache,
-        "clients restore an evicted lock from their ledger. The first eviction pauses new locks \
-         for a restart delay, and can end the held ones. From then on, each lock costs the server \
-         a further script. Other libraries' locks are not protected"
+        "clients restore an evicted lock from their ledger, for which each lock costs the server a \
+         further script. Other libraries' locks are not protected"
     ),
     check!(
         "foreign-keys",

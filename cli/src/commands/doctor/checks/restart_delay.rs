@@ -20,8 +20,8 @@ pub const WHY: &str = "this is normal on first use and after a server's start. A
 pub fn waiting(survey: &Survey, nodes: &[usize], what: String, left: Duration) -> Finding {
     let wait = Fix::advise(format!("wait, and run doctor again in {} s", left.as_secs() + 1));
     if nodes.iter().any(|index| survey.probes[*index].is_delayed_by_eviction) {
-        let why = "a node that has evicted keys may have lost a held lock. So clients wait for a \
-                   restart delay, and from then on keep track of locks in a ledger there";
+        let why = "a node that has evicted keys may have lost a held lock. So clients wait until \
+                   their ledger of the locks there is one restart delay old";
         let fix = wait.and("if the wait returns, the client's error says why");
         return Finding::new(what, fix).because(why).temporary();
     }

@@ -45,7 +45,7 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 /// command.
 const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
-/// How long the client takes to look for the cause of a missing key, such as a first eviction.
+/// How long the client takes to look for the cause of a missing key, such as an eviction.
 const TIME_FOR_A_PROBE: Duration = Duration::from_millis(250);
 
 /// Advice for a lock that could not be extended.
