@@ -16,6 +16,7 @@ use super::scope::{Scope, keep_enclosing_locks};
 use super::work::{finish, loss};
 use crate::client::LockGuard;
 use crate::client::error::Error;
+use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::message::Key;
 use crate::sync::Mutex;
 
@@ -80,6 +81,7 @@ pub(crate) async fn run_exclusively<G: Guard, F: Future>(
 ) -> Result<F::Output, Error> {
     // A busy runtime may start the task after the lock has ended.
     check_held(guard.locks())?;
+    check_step_limits(&guard.locks()[0])?;
     let mut scope = Scope::new(guard.clone());
     let mut work = pin!(work(guard.clone()));
     let work = pin!(poll_fn(|cx| scope.enter(|| work.as_mut().poll(cx))));
@@ -89,6 +91,19 @@ pub(crate) async fn run_exclusively<G: Guard, F: Future>(
 /// An enclosing lock's loss is no failure of work that has finished. Its own call reports it.
 pub(crate) fn check_held(locks: &[LockGuard]) -> Result<(), Error> {
     if first_loss(locks).is_none() { Ok(()) } else { Err(loss(locks)) }
+}
+
+/// Inner work starts after other losses, to finish a step that has begun in time. But a leader's
+/// step can spend its limit on waiting for the lock of work that was cut off. Its own work would be
+/// cut off too, and so would that of each later step.
+fn check_step_limits(lock: &LockGuard) -> Result<(), Error> {
+    for enclosing in lock.enclosing_guards() {
+        let locks = enclosing.held_locks();
+        if let Some((_, Lost::StepLimitReached)) = first_loss(locks) {
+            return Err(loss(locks));
+        }
+    }
+    Ok(())
 }
 
 /// Passes the result from the task to its caller, and logs a failure that the caller never took.

@@ -114,14 +114,21 @@ async fn a_hung_step_is_dropped_when_its_last_validity_ends_and_another_instance
         let shown_at_loss = Arc::new(Mutex::new(None));
         let shown = shown_at_loss.clone();
         let step = async move |leadership: Arc<Leadership>| {
-            sleep(LIMIT - SECOND / 100).await;
-            let last_deadline = Instant::now() + leadership.remaining();
-            *shown.lock().unwrap() = Some((leadership.lost().await, Instant::now(), last_deadline));
-            if hangs_in_inner_call {
-                let work = async move |_| inner_work.record("a", 0, pending::<Result<()>>()).await;
-                inner.run_to_completion(work).await?;
-            }
-            pending().await
+            let watch = async {
+                sleep(LIMIT - SECOND / 100).await;
+                let last_deadline = Instant::now() + leadership.remaining();
+                let reason = leadership.lost().await;
+                *shown.lock().unwrap() = Some((reason, Instant::now(), last_deadline));
+            };
+            let hang = async {
+                if hangs_in_inner_call {
+                    let work =
+                        async move |_| inner_work.record("a", 0, pending::<Result<()>>()).await;
+                    inner.run_to_completion(work).await?;
+                }
+                pending().await
+            };
+            tokio::join!(watch, hang).1
         };
         spawn_leader(&a, "a", LIMIT, &journal, step).await;
         spawn_leader(&b, "b", LIMIT, &journal, one_second).await;
@@ -138,6 +145,34 @@ async fn a_hung_step_is_dropped_when_its_last_validity_ends_and_another_instance
         let warnings = warnings(&logs);
         assert!(warnings[0].contains("outlasted its time limit"), "{warnings:#?}");
         assert!(!logs.text().contains("max_hold"));
+    }
+}
+
+/// The hung work's lock is left to expire, and the next step spends its limit on waiting for it.
+#[tokio::test(start_paused = true)]
+async fn one_hung_step_cuts_off_no_inner_work_of_later_steps() {
+    // How long that wait takes depends on when the inner lock was last renewed.
+    for hangs_after in (0..8).map(|quarters| quarters * SECOND / 4) {
+        let (_cluster, [a, b]) = start(3).await;
+        let (journal, inner_journal) = (Journal::default(), Journal::default());
+        for (redlock, host) in [(&a, "a"), (&b, "b")] {
+            let (inner, inner_journal) = (redlock.lock("inner"), inner_journal.clone());
+            let step = async move |_| {
+                let mut length = 2 * SECOND - SECOND / 10;
+                if inner_journal.len() == 0 {
+                    sleep(hangs_after).await;
+                    length = 100 * TTL;
+                }
+                let work =
+                    async move |_| inner_journal.record(host, 0, sleep(length).map(Ok)).await;
+                inner.run_to_completion(work).await
+            };
+            spawn_leader(redlock, host, 2 * SECOND, &journal, step).await;
+        }
+
+        let inner = inner_journal.until(6).await;
+
+        assert!(inner[1..5].iter().all(|it| it.is_finished), "{hangs_after:?}: {inner:#?}");
     }
 }
 

@@ -69,10 +69,10 @@ impl LockRequest<Leadership> {
     /// # The step limit
     ///
     /// A step that outlasts `step_limit` loses the leadership, with [`Lost::StepLimitReached`]. It
-    /// is dropped, with its inner work, when the last validity ends, and another instance then
-    /// leads. The client's thread watches the limit, so a leader whose thread is stuck is replaced
-    /// too. What such a step has sent or spawned goes on, so let your database check the
-    /// [term](Leadership::term).
+    /// can start no further work with `run_to_completion`. It is dropped, with its inner work, when
+    /// the last validity ends, and another instance then leads. The client's thread watches the
+    /// limit, so a leader whose thread is stuck is replaced too. What such a step has sent or
+    /// spawned goes on, so let your database check the [term](Leadership::term).
     ///
     /// A step starts only if the lock has the whole limit left, so that no outage cuts it off. If
     /// the limit is two thirds of the TTL or more, half of the TTL suffices, and an outage can cut
