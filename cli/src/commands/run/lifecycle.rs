@@ -58,6 +58,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let config = Config::find_for_locks(global, args.ttl)
         .inspect_err(|failure| write_metrics(args, output, Err(failure), Measured::default()))?;
     refuse_password_in_flag(global)?;
+    refuse_forking_setsid(args)?;
     args.keys().for_each(|key| note_prefixed_name(&config, key, output));
     let ttl = config.ttl.unwrap_or(TTL);
     let deadlines = match args.max_hold {
@@ -108,6 +109,17 @@ fn refuse_password_in_flag(global: &GlobalArgs) -> Result<(), Failure> {
         return Err(Failure::usage(what).next(
             "put the addresses into REDQUORUM_NODES, or the password into a --password-file",
         ));
+    }
+    Ok(())
+}
+
+/// In a terminal, `sudo` makes its command the leader of a group, which `run` cannot prevent.
+fn refuse_forking_setsid(args: &Args) -> Result<(), Failure> {
+    if launch::has_plain_setsid_behind_sudo(&args.command) && Terminal::open().is_some() {
+        let what = "behind sudo in a terminal, setsid can exit at once, and its work would go on \
+                    without the lock";
+        return Err(Failure::usage(what)
+            .next("write `setsid --wait`, or `setsid -f` for a service that needs no lock"));
     }
     Ok(())
 }

@@ -255,6 +255,22 @@ fn ctrl_z_suspends_the_prompt_of_a_command_that_leads_no_group() {
     assert_ctrl_z_suspends_the_prompt_of("sh ask setsid");
 }
 
+/// The stand-in for `sudo` only runs its arguments.
+#[test]
+fn setsid_behind_sudo_is_refused_in_a_terminal_unless_it_has_an_option() {
+    let Some(console) = Console::open() else { return };
+    console.terminal.enter("ln -s $(command -v env) sudo");
+
+    console.terminal.enter("$RUN job -- ./sudo setsid sh -c 'exit 3'; echo plain $?");
+    console.terminal.shows("setsid --wait");
+    console.terminal.shows("plain 64");
+
+    console.terminal.enter("$RUN job -- ./sudo setsid --wait sh -c 'exit 3'; echo waited $?");
+    console.terminal.shows("waited 3");
+    console.terminal.enter("setsid -w $RUN job -- ./sudo setsid sh -c 'exit 4'; echo alone $?");
+    console.terminal.shows("alone 4");
+}
+
 /// bash goes on with its script unless `run` dies of the signal too.
 #[test]
 fn ctrl_c_ends_the_calling_script_of_a_command_that_leads_no_group() {

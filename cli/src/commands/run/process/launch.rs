@@ -161,6 +161,13 @@ pub fn names_setsid(command: &[OsString]) -> bool {
     command.iter().any(|argument| Path::new(argument).ends_with("setsid"))
 }
 
+/// Whether `sudo` is to start a `setsid` without options.
+pub fn has_plain_setsid_behind_sudo(command: &[OsString]) -> bool {
+    let from = |name| move |argument: &&OsString| !Path::new(argument).ends_with(name);
+    let mut from_setsid = command.iter().skip_while(from("sudo")).skip_while(from("setsid"));
+    from_setsid.nth(1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-"))
+}
+
 /// Spawns a helper as the leader of a new process group.
 pub fn spawn_in_new_group(command: &mut Command) -> io::Result<Child> {
     spawn_in_group(command, 0)
