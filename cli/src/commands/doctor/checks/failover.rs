@@ -223,7 +223,8 @@ pub fn no_failover(survey: &Survey) -> Vec<Finding> {
                     "its quorum is {needed}, but it has {}",
                     count(*known as usize, "Sentinel")
                 ),
-                "start the missing Sentinels, or lower the quorum with SENTINEL SET on each",
+                "start the missing Sentinels, or lower the quorum with SENTINEL SET on each. \
+                 Sentinels find each other only if they can log in to the primary",
             ),
             _ if is_sentinel && all_replicas_have("slave_priority", "0") => (
                 "every replica has replica-priority 0".to_owned(),
