@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
-use crate::protocol::lock::Drift;
 use crate::protocol::lock::verdict::UnsafeSetup;
+use crate::protocol::lock::{Drift, NodeId, Quorum};
 use crate::protocol::nodes::ledger::EvictionReadings;
 use crate::protocol::nodes::replicas::Replicas;
-use crate::protocol::nodes::restart::Marker;
+use crate::protocol::nodes::restart::{ClientClock, Marker};
 
 fn judge() -> Judge {
     Judge::new(Rules::new(Some(RestartDelay::new(ttl(10_000), Drift::default()))))
@@ -191,4 +191,21 @@ fn new_rules_end_no_delay() {
     let mut next = judge.with_rules(*judge.rules());
     next.handle_probe(&first_probe("b", 2_000));
     assert_eq!(next.judgement().eligibility, Eligibility::CountsFrom(at(11_102)));
+}
+
+/// The client's clock is advanced by the pause, so a delay that kept its old end would be over.
+#[test]
+fn a_restart_during_a_pause_of_the_client_keeps_its_whole_delay() {
+    let mut judge = judge();
+    judge.handle_probe(&first_probe("a", 0));
+    let mut after_pause = first_probe("b", 5_000);
+    after_pause.reading.time = probe("b", 65_000).reading.time;
+    judge.handle_probe(&after_pause);
+    assert_eq!(judge.judgement().eligibility, Eligibility::CountsFrom(at(15_102)));
+
+    let jump = judge.jump().expect("ahead by a minute");
+    let mut clock = ClientClock::new(Quorum::of(3).unwrap());
+    let pause = (0..3).find_map(|node| clock.handle_jump(NodeId::new(node), jump)).unwrap();
+    assert!(judge.handle_pause(pause));
+    assert_eq!(judge.judgement().eligibility, Eligibility::CountsFrom(at(75_102)));
 }
