@@ -95,4 +95,22 @@ mod tests {
             assert!(is_refused(nodes), "{nodes:?}");
         }
     }
+
+    #[test]
+    fn a_job_with_one_attempt_relies_on_replicas_only_at_a_provider() {
+        for (is_self_hosted, max_attempts, relies) in [
+            (true, Some(1), false),
+            (true, Some(2), true),
+            (true, None, true),
+            (false, Some(1), true),
+        ] {
+            let single = Storage { is_self_hosted, ..Storage::default() };
+            let group = Storage { is_replicated: true, ..single };
+            assert_eq!(
+                [single, group].map(|node| node.for_job(max_attempts).is_replicated),
+                [false, relies],
+                "{is_self_hosted} {max_attempts:?}"
+            );
+        }
+    }
 }
