@@ -193,5 +193,6 @@ fn a_correction_of_the_clock_is_no_wait_for_the_pacer() {
 /// left in the queue. The node has forgotten no rival, so the extension may count.
 #[test]
 fn a_hand_over_returns_an_evicted_key_to_its_holder() {
-    assert_passes(36_195_300_835_760, &["fault: Evict", "wake-up of o5", "o5: Extended"]);
+    let steps = ["o3: Held(Validity", "fault: Evict", "wake-up of o3", "o3: Extended"];
+    assert_world_passes(redrawn(world(36_195_300_835_760), 4_639), &steps);
 }

@@ -4,7 +4,7 @@
 use redquorum::protocol::lock::NodeId;
 use redquorum::protocol::lock::message::{Auxiliary, Operation, Reply};
 use redquorum::protocol::nodes::judge::Readings;
-use redquorum::protocol::nodes::ledger::{EvictionReadings, Readback};
+use redquorum::protocol::nodes::ledger::{EvictionReadings, Readback, Step, steps};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::draw::PerMille;
@@ -34,9 +34,20 @@ impl World {
     pub fn lacks_script(&mut self, call: usize) -> bool {
         let Call { readback, ref operation, .. } = self.calls[call];
         let may_lack = readback.evictions.keeps_ledger && operation.releases();
-        may_lack
-            && self.plan.missing_scripts > PerMille(0)
-            && self.draw.happens(self.plan.missing_scripts)
+        may_lack && self.draws_missing_script()
+    }
+
+    /// The same for the ledger's script behind a grant or an extension. The next write has its text.
+    fn lacks_ledger_script(&mut self, call: usize) -> bool {
+        let Call { readback, ref operation, ref held_back, .. } = self.calls[call];
+        let may_lack = readback.evictions.keeps_ledger
+            && matches!(steps(operation).next(), Some(Step::Grant { .. } | Step::Extend { .. }))
+            && held_back.is_none();
+        may_lack && self.draws_missing_script()
+    }
+
+    fn draws_missing_script(&mut self) -> bool {
+        self.plan.missing_scripts > PerMille(0) && self.draw.happens(self.plan.missing_scripts)
     }
 
     /// The server executes the readings that follow a call or its batch, and the ledger's script.
@@ -47,6 +58,14 @@ impl World {
         let Call { connection, readback, .. } = self.calls[call];
         let server = self.connections[connection].server;
         let marker = readback.marker.then(|| self.servers[server].marker());
+
+        if self.lacks_ledger_script(call) {
+            let check = readback.evictions;
+            let evicted_keys = check.reads_count.then_some(self.servers[server].evicted_keys);
+            let evictions = EvictionReadings { check, evicted_keys, ..EvictionReadings::default() };
+            self.calls[call].readings = Some(Readings { evictions, marker, replication: None });
+            return;
+        }
 
         let each = self.calls_of_write(call).into_iter().map(|call| {
             self.calls[call].readback = readback;

@@ -84,6 +84,8 @@ pub struct Plan {
     pub durable: PerMille,
     /// The servers can evict the keys of locks, and are flushed while they run.
     pub evictions: bool,
+    /// They are flushed, but have no ledger that would show it.
+    pub only_flushes: bool,
     /// The share of releases beside a ledger whose script the server lacks.
     pub missing_scripts: PerMille,
     /// The share of sets whose connection has a fault at that moment.
@@ -160,6 +162,7 @@ impl Plan {
             backoff: Duration::from_millis(draw.pick(&[60, 250, 500])),
             faults: Fault::draw_choice(draw),
             evictions: draw.chance(50),
+            only_flushes: false,
             missing_scripts: PerMille(100),
             durable: PerMille(draw.pick(&[0, 500, 1_000, 1_000])),
             ambush: PerMille(draw.pick(&[0, 10, 50, 200])),
@@ -321,7 +324,7 @@ impl Plan {
     /// Whether clients read anything behind their writes. The other histories show that probes and
     /// invalidations suffice there.
     pub fn has_readings(&self) -> bool {
-        self.evictions || self.has_short_delays
+        self.evictions || self.only_flushes || self.has_short_delays
     }
 
     /// Whether the nodes are being changed, so that some client has two lists, or not all nodes.

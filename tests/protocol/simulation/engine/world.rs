@@ -248,8 +248,8 @@ impl World {
         let mut draw = Draw::new(seed);
         let mut plan = Plan::draw(&mut draw, injected_bug);
         if let Some(bug) = injected_bug.filter(|_| !plan.has_short_delays) {
-            plan.evictions = bug.is_about_the_ledger()
-                || matches!(bug, Bug::OnlyProbesSeeEvictions | Bug::OnlyProbesSeeFlushes);
+            plan.evictions = bug.is_about_the_ledger() || bug == Bug::OnlyProbesSeeEvictions;
+            plan.only_flushes = bug == Bug::OnlyProbesSeeFlushes;
         }
         plan.free_sets = batches::draw_free_sets(seed, injected_bug);
         if injected_bug == Some(Bug::HeadsNeverGiveWay) {

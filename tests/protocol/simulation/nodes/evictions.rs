@@ -39,7 +39,7 @@ impl World {
                 let birth = place.store.birth(place.run, now);
                 let covered_for = birth.map_or(0, |birth| birth.age.as_nanos() as u64);
                 let at = self.now.saturating_sub(covered_for);
-                place.unrecorded.push(UnrecordedEviction { key, value: holder.value, at });
+                place.unrecorded.push(UnrecordedEviction { key, value: holder.value, entries, at });
             }
         }
     }

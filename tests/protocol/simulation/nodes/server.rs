@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redquorum::node::store::Store;
+use redquorum::node::store::{Entries, Store};
 use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{HolderValue, Key, Owner};
 use redquorum::protocol::nodes::judge::{Action, Forbidden, Observation};
@@ -40,6 +40,8 @@ pub enum Health {
 pub struct UnrecordedEviction {
     pub key: usize,
     pub value: HolderValue,
+    /// Who relied on the key then. No rival of theirs did, since the script would have refused it.
+    pub entries: Entries,
     /// No later than the birth of the ledger, which has covered the key since then.
     pub at: TrueTime,
 }
@@ -246,7 +248,12 @@ impl Server {
     /// When it last lost the key with this index, and with it all trace of a rival of `owner`.
     pub fn forgot(&self, key: usize, owner: Owner) -> Option<TrueTime> {
         let own = HolderValue::Owner(owner);
-        let of_rivals = self.unrecorded.iter().filter(|it| it.key == key && it.value != own);
+        let is_own = |it: &UnrecordedEviction| {
+            it.value == own
+                || it.entries.holder.as_ref() == Some(&own)
+                || it.entries.readers.contains(&owner)
+        };
+        let of_rivals = self.unrecorded.iter().filter(|it| it.key == key && !is_own(it));
         self.lost_memory.max(of_rivals.map(|it| it.at).max())
     }
 
