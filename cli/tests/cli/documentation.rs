@@ -429,5 +429,5 @@ fn each_stage_with_a_replica_works_with_its_address() {
 
     primary.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
     primary.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
-    assert_eq!(job_at_stage("A shared cache", primary), exit::CONFIG);
+    assert_eq!(job_at_stage("A cache with one", primary), exit::CONFIG);
 }

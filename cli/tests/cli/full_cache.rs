@@ -39,14 +39,18 @@ fn a_cron_job_with_nonblock_runs_after_each_eviction() {
 
 /// A renewal misses the key before a probe has seen the eviction.
 #[test]
-fn a_loss_at_the_first_eviction_is_not_blamed_on_a_deletion() {
+fn a_loss_at_a_first_eviction_without_a_ledger_is_not_blamed_on_a_deletion() {
     let cluster = ServerSet::start_with(1, |_| cache());
+    cluster[0].command(&["ACL", "SETUSER", "default", "-zadd"]);
     let holder = holding(&cluster, "--ttl 3s job");
 
     evict(&cluster[0]);
 
     let text = err(&holder.end());
-    assert!(text.contains("first eviction") && !text.contains("deleted the key"), "{text}");
+    assert!(
+        text.contains("An evicted lock is lost") && !text.contains("deleted the key"),
+        "{text}"
+    );
 }
 
 #[test]

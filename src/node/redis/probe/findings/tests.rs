@@ -486,7 +486,7 @@ fn eviction_is_logged_only_once_there_is_a_memory_limit() {
     let (warnings, _listening) = Warnings::listen();
     let mut findings = delayed();
     for (limit, count) in [(0, 0), (1_000_000, 1)] {
-        let info = format!("maxmemory:{limit}\nmaxmemory_policy:volatile-lru");
+        let info = format!("maxmemory:{limit}\nmaxmemory_policy:allkeys-lru");
         findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
         assert_eq!(warnings.count("can evict"), count, "{limit}");
     }
@@ -496,9 +496,13 @@ fn eviction_is_logged_only_once_there_is_a_memory_limit() {
 fn each_eviction_policy_is_logged_once() {
     let (warnings, _listening) = Warnings::listen();
     let mut findings = delayed();
-    for (policy, count) in
-        [("noeviction", 0), ("allkeys-lru", 1), ("allkeys-lru", 1), ("volatile-ttl", 2)]
-    {
+    for (policy, count) in [
+        ("noeviction", 0),
+        ("allkeys-lru", 1),
+        ("allkeys-lru", 1),
+        ("allkeys-lfu", 2),
+        ("volatile-ttl", 2),
+    ] {
         findings.handle_probe(&with_info(
             probe("a", "master", "x:0"),
             &format!("maxmemory_policy:{policy}"),
