@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::node::{Node, State};
-use crate::protocol::lock::NodeId;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::LossWatch;
 use crate::registry::NodeTable;
 use crate::runtime::lease::renewal::Renewer;
@@ -33,10 +33,10 @@ pub(crate) async fn run(
             }
             if *state == State::Up {
                 must_check |= watch.handle_connected(nodes[index].has_missed_lock());
-                must_check |= watch.handle_eligibility(
-                    node_table.last_verdict(NodeId::new(index)).eligibility,
-                    now,
-                );
+                let node = NodeId::new(index);
+                let server = node_table.server_verdict(node, Instant::default()).eligibility;
+                must_check |=
+                    watch.handle_verdicts(node_table.last_verdict(node).eligibility, server, now);
             }
         }
         if must_check {

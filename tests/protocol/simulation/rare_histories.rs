@@ -196,3 +196,10 @@ fn a_hand_over_returns_an_evicted_key_to_its_holder() {
     let steps = ["o3: Held(Validity", "fault: Evict", "wake-up of o3", "o3: Extended"];
     assert_world_passes(redrawn(world(36_195_300_835_760), 4_639), &steps);
 }
+
+/// The wait after a reconnection ends later than the flush's restart delay.
+#[test]
+fn a_tombstone_returns_after_a_flush_during_a_groups_longer_wait() {
+    let (flush, written) = ("fault: Flush", "s0 executes revoke o1: Granted");
+    assert_passes(10_074_845_242_887, &[flush, "c0: connected to n1", written, flush, written]);
+}

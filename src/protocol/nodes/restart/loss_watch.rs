@@ -21,6 +21,8 @@ pub struct LossWatch {
     /// The end time of the last restart delay for which the held leases were checked. The same
     /// delay causes no second check, unless the node was unreachable in between.
     checked: Instant,
+    /// The same for the server that is a group's primary, without the group's own wait.
+    checked_server: Instant,
     /// Whether the node's eligibility has ever been known.
     was_known: bool,
     /// Whether the node has just become reachable again, and its eligibility has not been evaluated
@@ -50,9 +52,28 @@ impl LossWatch {
         !std::mem::replace(&mut self.was_connected, true) && has_missed_lock
     }
 
-    /// Processes the current eligibility of a connected node. Returns whether the node may have
-    /// lost keys, so that all held leases must be checked now.
-    pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
+    /// Processes the current eligibility of a connected `node`, and that of its `server` by the
+    /// probes alone. Returns whether the node may have lost keys, so that all held leases must be
+    /// checked now.
+    pub fn handle_verdicts(
+        &mut self,
+        node: Eligibility,
+        server: Eligibility,
+        now: Instant,
+    ) -> bool {
+        // A group's longer wait after a failover hides the delay of a further loss.
+        let is_hidden_loss =
+            matches!(node, Eligibility::Confirmed { .. }) && self.handle_server(server, now);
+        self.handle_eligibility(node, now) || is_hidden_loss
+    }
+
+    fn handle_server(&mut self, server: Eligibility, now: Instant) -> bool {
+        let Some(remaining) = server.remaining(now) else { return false };
+        let ends = now.after(remaining);
+        std::mem::replace(&mut self.checked_server, ends) < ends
+    }
+
+    fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
         let has_returned = std::mem::take(&mut self.has_returned);
         if eligibility == Eligibility::UNSEEN {
             // A node that has just returned may have restarted. Its eligibility then stays unknown
@@ -113,6 +134,16 @@ mod tests {
             )
         });
         assert_eq!(checks, [true, false, false, false, true]);
+    }
+
+    #[test]
+    fn a_flush_during_a_groups_longer_wait_rechecks_held_leases_once() {
+        let mut watch = LossWatch::default();
+        let group = Eligibility::Confirmed { from: at(33_000), extends_from: at(0) };
+        let checks = [0, 0, 12_000, 12_000].map(|until| {
+            watch.handle_verdicts(group, Eligibility::CountsFrom(at(until)), at(2_000))
+        });
+        assert_eq!(checks, [true, false, true, false]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::in_doubt::{Cleanup, Leftover};
 use redquorum::protocol::lock::lease::{Event as LeaseEvent, TOMBSTONE_CALL, ToSend};
@@ -35,7 +36,8 @@ impl World {
         let link = self.link_of(client, node);
         let link = &mut self.links[link];
         let has_missed_locks = link.loss_watch.handle_connected(link.has_missed_lock);
-        if link.loss_watch.handle_eligibility(eligibility, now) || has_missed_locks {
+        let server = link.task.verdict(Instant::default()).eligibility;
+        if link.loss_watch.handle_verdicts(eligibility, server, now) || has_missed_locks {
             self.check_locks(client);
         }
     }
