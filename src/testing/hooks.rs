@@ -157,14 +157,14 @@ pub fn ledger_removal(operation: &Operation) -> Option<Vec<Vec<u8>>> {
 }
 
 /// The arguments of the ledger's script behind one write. It deletes at most `prunes` expired
-/// entries, and may take its fast path unless the client `needs_age`.
+/// entries.
 pub fn ledger_script(
     operations: &[&Operation],
     prunes: usize,
     retention: Duration,
-    needs_age: bool,
+    skips_fast_path: bool,
 ) -> Option<Vec<Vec<u8>>> {
-    crate::node::redis::ledger_script(operations, prunes, retention, needs_age)
+    crate::node::redis::ledger_script(operations, prunes, retention, skips_fast_path)
 }
 
 /// What the replies to a [`ledger_removal`] and to a [`ledger_script`] with so many steps show.

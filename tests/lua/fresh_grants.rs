@@ -44,8 +44,8 @@ struct Outcome {
 impl Side {
     /// `None` if the operations need no script.
     fn record(&self, operations: &[Operation], prunes: usize, now: Duration) -> Option<Outcome> {
-        let needs_age = self.fast_path.is_none();
-        let mut words = ledger_script(&Vec::from_iter(operations), prunes, HOUR, needs_age)?;
+        let skips_fast_path = self.fast_path.is_none();
+        let mut words = ledger_script(&Vec::from_iter(operations), prunes, HOUR, skips_fast_path)?;
         let script = String::from_utf8_lossy(&words[1]).into_owned();
         let rest = script.strip_prefix(&script_text(FAST_PATH)).expect("the fast path is first");
 

@@ -37,7 +37,7 @@ impl World {
         may_lack && self.draws_missing_script()
     }
 
-    /// The same for the ledger's script behind a grant or an extension. The next write has its text.
+    /// The same for the ledger's script behind a grant or an extension, which is held back.
     fn lacks_ledger_script(&mut self, call: usize) -> bool {
         let Call { readback, ref operation, ref held_back, .. } = self.calls[call];
         let may_lack = readback.evictions.keeps_ledger
