@@ -37,8 +37,9 @@ async fn compare(arguments: Vec<String>) -> Result<()> {
     let settings = Settings::read(arguments.into_iter())?;
     let nodes = Nodes::start()?;
     publish("peak-rate", &rates::compare(&nodes, &settings).await?)?;
-    publish("call-times", &times::compare(&nodes.urls(N), &settings).await?)?;
-    publish("instructions", &instructions::compare(&nodes)?)?;
+    // The manual does not show these two.
+    println!("{}", times::compare(&nodes.urls(N), &settings).await?);
+    println!("{}", instructions::compare(&nodes)?);
 
     let server = &nodes.healthy()[0];
     let mut costs = Table::new(["cost of one lock", Current::NAME, "goal", Previous::NAME]);
