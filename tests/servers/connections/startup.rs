@@ -49,7 +49,9 @@ async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
 #[tokio::test]
 async fn a_value_above_the_servers_output_limit_is_not_blamed_on_tls() {
     let server = harness::Server::start();
-    server.command(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"]);
+    // The reply precedes the subscription, so not every server applies the limit of subscribers.
+    let limits = "normal 1mb 0 0 pubsub 1mb 0 0";
+    server.command(&["CONFIG", "SET", "client-output-buffer-limit", limits]);
     let field = format!("alone:127.0.0.1:{}", server.port());
     server.command(&["HSET", "locks:redquorum:beat", &field, &"x".repeat(2 << 20)]);
 
