@@ -288,7 +288,14 @@ impl World {
 
         let probed = &mut self.links[link].probed;
         match response {
-            Response::Observed(_) => {
+            Response::Observed(seen) => {
+                // After a flush, the client goes on from the lower count that it has read.
+                if let (Some(known), Some(read)) =
+                    (&mut probed.probe_counter, seen.reading.probe_count)
+                    && probed.run == Some(known.run)
+                {
+                    known.count = known.count.min(read);
+                }
                 probed.run = if action == Action::Probe { Some(run) } else { probed.run };
                 self.name_node(link, client);
                 self.see_clock(client, node, sent);

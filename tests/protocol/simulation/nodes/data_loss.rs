@@ -95,11 +95,15 @@ impl World {
         if self.servers[server].presence == Presence::Down {
             return;
         }
-        self.counters.add(Seen::Restored);
         let links =
             (0..self.clients.len()).map(|client| self.link_of(client, self.servers[server].node));
         let probed: Vec<_> =
             links.filter_map(|link| self.links[link].probed.probe_counter).collect();
+        // Nothing is older than a count of 0. `docs/safety.md` lists such a return as undetected.
+        if probed.iter().any(|known| known.count == 0) {
+            return;
+        }
+        self.counters.add(Seen::Restored);
         self.servers[server].probe_counters.roll_back(probed);
         self.lose_keys(server);
         let down = self.probes.draw.below(10 * MILLI);
