@@ -220,4 +220,6 @@ async fn a_replica_that_synchronises_over_two_channels_counts_once() {
     assert!(reason.contains("it has 1 replica,"), "{reason}");
     let status = client([primary.url() + "?confirm=0"]).await.nodes().remove(0);
     assert_eq!(status.group.expect("a replica").replicas.len(), 1);
+    // The snapshot's process would outlive the server.
+    primary.command(&["FLUSHALL"]);
 }
