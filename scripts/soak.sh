@@ -43,8 +43,9 @@ cargo_test() {
 
 # Always with the packages and features of `make test-all`, so that nothing is built twice.
 tests() { cargo_test --profile "$profile" --features redquorum-harness/slow "$@"; }
-protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-tests -- "$@"; }
-load_tests() { cargo_test --profile simulation --package redquorum-load-tests -- "$@"; }
+simulated() { cargo_test --profile simulation --package redquorum-protocol-tests --package redquorum-load-tests "$@"; }
+protocol_tests() { simulated --test protocol -- "$@"; }
+load_tests() { simulated --test days --test floods -- "$@"; }
 
 # A torture run needs about a minute to inject every kind of fault.
 step_torture() { REDQUORUM_TORTURE_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
