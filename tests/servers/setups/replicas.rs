@@ -3,7 +3,7 @@
 use clients::{SOON, all_count, until_status};
 use harness::Quirk::{Lacks, Omits, Reports};
 use harness::{Group, Proxy, Server, ServerSet, Sharded, StandIn, eventually};
-use redquorum::{Health, NodeVote};
+use redquorum::{ExtendError, Health, NodeVote};
 
 use super::*;
 
@@ -137,6 +137,26 @@ async fn a_replica_that_joins_later_and_replaces_the_server_gives_no_second_hold
     let error = holder.try_acquire("other").await.expect_err("no replica follows");
     let named = format!("its replica 127.0.0.1:{} no longer follows it", replica.port());
     assert!(format!("{error:#}").contains(&named), "{error:#}");
+}
+
+/// A rival's restart delay may begin at the switchover, which is before the holder's next probe.
+#[tokio::test]
+async fn no_renewal_counts_on_a_primary_that_has_become_a_writable_replica() {
+    let primary = Server::builder().args(["--replica-read-only", "no"]).start();
+    let holder = builder([primary.url()]).ttl(3 * TTL).build().await.expect("connected");
+    let replica = add_replica(&primary, 1);
+    eventually(SOON, "a probe finds the replica", || holder.nodes()[0].group.is_some()).await;
+    let mut guard = holder.lock("k").without_keep_alive().await.expect("a lock");
+    guard.extend(3 * TTL).await.expect("a replica follows");
+
+    // The replica has yet to be promoted, so the old primary keeps its data.
+    primary.command(&["REPLICAOF", "127.0.0.1", &replica.port().to_string()]);
+    let error = guard.extend(3 * TTL).await.expect_err("the server is a replica");
+    assert!(matches!(error, ExtendError::Unconfirmed { .. }), "{error:#}");
+    assert!(format!("{error:#}").contains("is a replica"), "{error:#}");
+
+    primary.command(&["REPLICAOF", "NO", "ONE"]);
+    assert_serves(&holder).await;
 }
 
 #[tokio::test]

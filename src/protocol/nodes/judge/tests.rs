@@ -106,6 +106,21 @@ fn a_demotion_behind_a_write_is_a_doubt_and_a_replica_that_has_left_ends_the_con
 }
 
 #[test]
+fn no_extension_counts_from_a_demotion_behind_a_write_until_a_probe_finds_a_primary() {
+    let mut judge = judge();
+    judge.handle_probe(&first_probe("a", 0));
+    judge.handle_probe(&with_replicas(probe("a", 1), 1));
+
+    let replicas = Replicas::default();
+    let replication = Some(Replication { role: Some(Role::Replica), replicas });
+    let _ = judge.handle_readings(&Readings { replication, ..no_readings() }, at(2));
+    assert_eq!(judge.judgement().verdict(1, at(2)).for_held_keys(), Eligibility::Replica);
+
+    judge.handle_probe(&with_replicas(probe("a", 3), 1));
+    assert!(matches!(judge.judgement().eligibility, Eligibility::CountsFrom(_)));
+}
+
+#[test]
 fn a_marker_that_cannot_be_written_is_refused_until_it_is_found() {
     let mut judge = judge();
     let refusals =
