@@ -64,6 +64,9 @@ impl World {
             }
             client.runs.push(*run);
         }
+        if client.probed <= self.evicts_since {
+            client.saw_policy = self.now;
+        }
         client.probed_before = std::mem::replace(&mut client.probed, self.now);
         (client.saw_role, client.saw_replicas) = (*role, *replicas);
 

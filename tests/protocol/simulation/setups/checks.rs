@@ -27,8 +27,7 @@ impl World {
         counts: bool,
     ) -> Result<(), Violation> {
         let client = &self.clients[index];
-        let is_replica = client.saw_role == Role::Replica
-            || readings.replication.is_some_and(|it| it.role == Some(Role::Replica));
+        let is_replica = client.saw_role == Role::Replica || shows_replica(readings);
         let has_returned = self.now.since(client.returned_at) < ALTERNATION_HOLDOFF;
         let is_outdated = self.now.since(client.probed) > PROBE_VALIDITY;
         if counts
@@ -57,13 +56,18 @@ impl World {
         Ok(())
     }
 
-    /// An extension that the ledger's script has just followed counts only if it has its key.
+    /// No extension counts on a server that shows itself as a replica behind it. One that the
+    /// ledger's script has just followed counts only if it has its key.
     pub fn check_extension(
         &mut self,
         server: usize,
         owner: Owner,
         readings: &Readings,
     ) -> Result<(), Violation> {
+        if shows_replica(readings) {
+            return Err(Violation::UnsafeGrant);
+        }
+
         let holder = self.servers[server].store.holder(&self.key, self.now);
         let has_key = holder.is_some_and(|holder| holder.value == HolderValue::Owner(owner));
         if has_script_run(readings) && !has_key { Err(Violation::UnsafeGrant) } else { Ok(()) }
@@ -79,7 +83,7 @@ impl World {
         if self.has_entry(server, owner) { Err(Violation::EntryLeft) } else { Ok(()) }
     }
 
-    fn has_entry(&self, server: usize, owner: Owner) -> bool {
+    pub fn has_entry(&self, server: usize, owner: Owner) -> bool {
         let entries = self.servers[server].store.entries_of(&self.key, self.now);
         entries.holder == Some(HolderValue::Owner(owner))
     }
@@ -150,6 +154,10 @@ impl World {
         }
         Ok(())
     }
+}
+
+fn shows_replica(readings: &Readings) -> bool {
+    readings.replication.is_some_and(|it| it.role == Some(Role::Replica))
 }
 
 fn has_script_run(readings: &Readings) -> bool {

@@ -28,6 +28,8 @@ pub struct Client {
     /// The times of its last probe, and of the one before.
     pub probed: Instant,
     pub probed_before: Instant,
+    /// The time of its first probe after eviction was turned on.
+    pub saw_policy: Instant,
     /// The number of a check of the address that is under way.
     pub address_check: Option<u64>,
     pub paused_until: Instant,
@@ -56,6 +58,8 @@ pub struct Client {
 pub struct Guard {
     pub owner: Owner,
     pub validity: Validity,
+    /// When the last grant or extension that counted was sent.
+    pub started: Instant,
 }
 
 #[derive(Debug)]
@@ -87,6 +91,7 @@ impl Client {
             server: None,
             probed: Instant::default(),
             probed_before: Instant::default(),
+            saw_policy: Instant::default(),
             address_check: None,
             paused_until: Instant::default(),
             guard: None,
@@ -192,7 +197,7 @@ impl World {
                     (self.new_owner(), Retention::new(Duration::from_secs(600)));
                 Operation::SetFenced { key, owner, ttl, candidate, retention }
             }
-            Some(Guard { owner, validity })
+            Some(Guard { owner, validity, .. })
                 if !validity.holds_at(self.now)
                     || (!is_working && self.draw.chance(self.release_chance)) =>
             {
@@ -313,7 +318,7 @@ impl World {
         let validity = Validity::new(started, client.ttl, Drift::default());
         match reply {
             Reply::Granted | Reply::Fenced(_) if validity.holds_at(self.now) => {
-                client.guard = Some(Guard { owner, validity });
+                client.guard = Some(Guard { owner, validity, started });
                 client.grants += 1;
                 client.long_locks.handle_acquired(&key);
                 client.met_long_lock = Instant::default();
@@ -348,7 +353,7 @@ impl World {
         }
 
         let validity = Validity::new(started, client.ttl, Drift::default());
-        client.guard = Some(Guard { owner, validity });
+        client.guard = Some(Guard { owner, validity, started });
         self.check_extension(server, owner, readings)
     }
 

@@ -267,12 +267,13 @@ impl World {
                 // Without a ledger, no client notices an eviction that its server does not count.
                 let is_hidden =
                     self.settings.hides_evictions && self.settings.script_error.is_some();
-                self.settings.can_evict && is_watched && !is_hidden
+                self.settings.can_evict && is_watched && !is_hidden && !self.holder_awaits_entry()
             }
             // A client misses eviction that is turned on and off between two of its probes.
             Fault::EvictionSetting if self.settings.can_evict => {
                 self.clients.iter().all(|client| client.probed > self.evicts_since)
             }
+            Fault::Sweep if self.holder_awaits_entry() => false,
             // Until the ledger is one restart delay old, a lock may depend on the count.
             Fault::ResetStatistics | Fault::Sweep => self.ledger_age() > Some(2 * TTL),
             // Only a client that has known this ledger can tell the next one from the first.
@@ -295,6 +296,21 @@ impl World {
             }
             _ => true,
         }
+    }
+
+    /// Whether the holder has no entry, because it has last renewed its lock after `noeviction` was
+    /// replaced, but before its next probe. A ledger's delay covers such a lock only if the ledger
+    /// has begun since that renewal.
+    fn holder_awaits_entry(&self) -> bool {
+        self.clients.iter().filter(|client| client.holds(self.now)).any(|client| {
+            let guard = client.guard.expect("a holder");
+            let was_unaware =
+                client.probed <= self.evicts_since || guard.started < client.saw_policy;
+            guard.started > self.evicts_since
+                && was_unaware
+                && self.ledger_age() > Some(self.now.since(guard.started))
+                && !self.has_entry(self.route[0], guard.owner)
+        })
     }
 
     fn ledger_age(&self) -> Option<Duration> {
