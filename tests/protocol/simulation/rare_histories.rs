@@ -203,3 +203,16 @@ fn a_tombstone_returns_after_a_flush_during_a_groups_longer_wait() {
     let (flush, written) = ("fault: Flush", "s0 executes revoke o1: Granted");
     assert_passes(10_074_845_242_887, &[flush, "c0: connected to n1", written, flush, written]);
 }
+
+/// The successor of a primary still has the holder's entry in the queue, and hands the key to it.
+#[test]
+fn a_tombstone_follows_a_reservation_for_its_own_stale_entry() {
+    assert_passes(
+        423_695_200_921_109,
+        &[
+            "c0 o21: NotExtended(Lost)",
+            "c0 ⇐ n1: wake-up of o21",
+            "executes revoke o21: Held(Holder { value: 0000000000000015",
+        ],
+    );
+}

@@ -13,9 +13,7 @@ use std::time::Duration;
 use super::{Lease, Purpose, ToSend};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::in_doubt::{Cleanup, Leftover};
-use crate::protocol::lock::message::{
-    Auxiliary, CallId, ConnectionId, HolderValue, NotSent, Operation, Reply,
-};
+use crate::protocol::lock::message::{Auxiliary, CallId, ConnectionId, NotSent, Operation};
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Ttl, Validity};
 
 /// The call ID of a tombstone's writes and deletions. Their replies are no votes.
@@ -170,9 +168,9 @@ impl Lease {
             doubt.answered(answer.connection, &answer.reply, now);
         }
 
-        let own = HolderValue::Owner(self.owner);
-        let has_key = matches!(&answer.reply, Reply::Held(holder) if holder.value == own);
-        if answer.reply.is_granted() || has_key {
+        // The owner's own value proves nothing: a failover can bring back its entry in the queue,
+        // and with that a short reservation.
+        if answer.reply.is_granted() {
             tombstones.blocking.insert(answer.node);
         } else {
             // The reply to a write from before the latest loss may have just entered it.
