@@ -52,6 +52,14 @@ impl Console {
         self.terminal.enter(line);
     }
 
+    /// Types `fg` once the job is suspended, and waits until the process in `run.pid` goes on. A
+    /// line that is typed earlier meets the shell's line editor, and never gets its newline.
+    #[track_caller]
+    fn resume(&self) {
+        self.answer("Stopped", "fg; echo ended $?");
+        eventually("it is resumed", || state(self.scratch.pid("run.pid")) == State::Running);
+    }
+
     #[track_caller]
     fn assert_ends_well(&self) {
         self.terminal.shows("ended 0");
@@ -215,12 +223,16 @@ fn only_the_commands_output_suspends_a_background_job_under_tostop() {
 fn a_background_job_that_needs_the_terminal_is_suspended_until_fg() {
     for (job, prompt, result) in [
         ("sh ask", "Password:", "got [word]"),
-        ("sh -c 'echo first; exec sh linger' | sh pager", "paged first", "key [word]"),
+        (
+            "sh -c 'echo $PPID > run.pid; echo first; exec sh linger' | sh pager",
+            "paged first",
+            "key [word]",
+        ),
     ] {
         let Some(console) = Console::open() else { return };
         console.terminal.enter(&format!("$RUN job -- {job} &"));
 
-        console.answer("Stopped", "fg; echo ended $?");
+        console.resume();
         console.answer(prompt, "word");
 
         console.terminal.shows(result);
@@ -236,8 +248,7 @@ fn assert_ctrl_z_suspends_the_prompt_of(command: &str) {
         console.terminal.shows("Password:");
 
         console.terminal.type_in("C-z");
-        console.answer("Stopped", "fg; echo ended $?");
-        eventually("it is resumed", || state(console.scratch.pid("run.pid")) == State::Running);
+        console.resume();
         console.terminal.enter("secret");
 
         console.terminal.shows("got [secret]");
