@@ -216,3 +216,18 @@ fn a_tombstone_follows_a_reservation_for_its_own_stale_entry() {
         ],
     );
 }
+
+/// The release of an evicted lock removes its entry and meets `NOSCRIPT`. Its caller's follow-up is
+/// answered before the repeated release.
+#[test]
+fn a_follow_up_does_not_take_the_entry_of_a_release_that_is_sent_again() {
+    assert_passes(
+        150_568_341_121_265,
+        &[
+            "o0: Released(Unconfirmed)",
+            "#2 repeats the release of o0",
+            "n3: release o0: Absent",
+            "n3: release o0: Granted",
+        ],
+    );
+}
