@@ -18,6 +18,8 @@ use crate::simulation::node_client::{Increment, NodeClient, Response};
 
 const NODES: usize = 3;
 const TTL: Duration = Duration::from_secs(10);
+/// How long a client may rely on a probe that has found an unused server.
+const FIRST_USE: Duration = Duration::from_secs(10);
 const SEEDS: u64 = 3_000;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -69,6 +71,8 @@ struct Server {
 
 struct Client {
     first_use: FirstUse,
+    /// When it first found a server without any sign of use.
+    found_unused: Option<Instant>,
     tasks: [NodeClient; NODES],
     identities: [Identity; NODES],
 }
@@ -78,6 +82,7 @@ impl Client {
         let rules = Rules::new(Some(RestartDelay::new(Ttl::unchecked(TTL), Drift::default())));
         Self {
             first_use: FirstUse::new(Quorum::of(NODES).unwrap()),
+            found_unused: None,
             tasks: [(); NODES].map(|()| NodeClient::new(rules)),
             identities: Default::default(),
         }
@@ -191,17 +196,34 @@ impl World {
             let mut peers = OtherNodes { first_use, node, shares_server, can_wait, bug };
             let Some(action) = tasks[index].poll(&mut peers, now) else { return };
 
+            if matches!(action, Action::WriteMarker { age } if !age.is_zero()) {
+                self.excuse_loss_during_start(client, server);
+            }
             let response = self.serve(server, action);
             let has_canary = self.servers[server].has_canary && !self.has(Bug::IgnoresCanary);
-            let Client { first_use, tasks, identities } = &mut self.clients[client];
+            let Client { first_use, found_unused, tasks, identities } = &mut self.clients[client];
             if let Response::Observed(seen) = response {
                 let Reading { marker, run, replication, former, .. } = seen.reading;
                 first_use.handle_probe(node, marker, has_canary);
+                if marker == MarkerSeen::Absent && !has_canary {
+                    found_unused.get_or_insert(now);
+                }
                 let (run, marker) = (run.and_then(|run| run.id), marker.found().map(|it| it.id));
                 identities[index] =
                     Identity { run, marker, replication, former, ..Identity::default() };
             }
             tasks[index].handle_response(response, now);
+        }
+    }
+
+    /// Another client can use a server, and the server can lose every sign of that, between a
+    /// starting client's probes. The manual lists that as undetected.
+    fn excuse_loss_during_start(&mut self, client: usize, server: usize) {
+        let Some(found_unused) = self.clients[client].found_unused else { return };
+        let server = &mut self.servers[server];
+        let is_later_loss = server.unsafe_until > found_unused.after(TTL);
+        if is_later_loss && !server.has_canary && self.now.since(found_unused) < FIRST_USE {
+            server.unsafe_until = Instant::default();
         }
     }
 
@@ -347,6 +369,19 @@ fn every_injected_marker_bug_is_caught() {
     for (bug, violation) in BUGS {
         assert!((0..SEEDS).any(|seed| run(seed, Some(bug)) == Err(violation)), "{bug:?}");
     }
+}
+
+#[test]
+fn a_server_that_is_reached_long_after_the_others_is_not_taken_for_unused() {
+    let mut world = World::new(Setup::Plain, None);
+    assert_eq!([0, 2].map(|index| world.probe(0, index, true)), [Ok(false); 2]);
+
+    world.now = world.now.after(FIRST_USE);
+    world.probe_all(1).unwrap();
+    world.flush(1);
+    world.servers[1].has_canary = false;
+
+    assert_eq!(world.probe(0, 1, true), Ok(false));
 }
 
 #[test]

@@ -9,6 +9,11 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 /// first one was. A node that connects later may have been used and restarted in the meantime.
 const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
+/// How long a probe shows that its node is unused. If the last node is reached later, another
+/// client may have used them all in between. A shorter time would delay a first use over slow
+/// links.
+const EVIDENCE_LIFETIME: Duration = Duration::from_secs(10);
+
 /// Which creation time to store in the new marker of a node that has none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Adoption {
@@ -40,6 +45,8 @@ pub struct FirstUse {
     quorum: Quorum,
     probed: NodeSet,
     adopted: NodeSet,
+    /// When a node without a marker first needed a decision.
+    first_asked_at: Option<Instant>,
     first_adopted_at: Option<Instant>,
     was_used: bool,
 }
@@ -50,6 +57,7 @@ impl FirstUse {
             quorum,
             probed: NodeSet::EMPTY,
             adopted: NodeSet::EMPTY,
+            first_asked_at: None,
             first_adopted_at: None,
             was_used: false,
         }
@@ -72,6 +80,7 @@ impl FirstUse {
     /// of them would show that the nodes have been used. If `can_wait` is false, the decision is
     /// made as soon as a quorum was probed, and the node is then not treated as new.
     pub fn decide(&mut self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
+        let first_asked_at = *self.first_asked_at.get_or_insert(now);
         let is_late =
             self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
         if self.was_used || self.adopted.contains(node) || is_late {
@@ -80,6 +89,9 @@ impl FirstUse {
         if self.probed != self.quorum.all() {
             let is_enough = !can_wait && self.quorum.is_reached_by(self.probed);
             return if is_enough { Adoption::Renew } else { Adoption::Undecided };
+        }
+        if now.since(first_asked_at) >= EVIDENCE_LIFETIME {
+            return Adoption::Renew;
         }
         self.adopted.insert(node);
         self.first_adopted_at.get_or_insert(now);

@@ -90,6 +90,20 @@ fn a_node_is_new_only_if_all_nodes_were_probed_and_none_shows_use() {
 }
 
 #[test]
+fn an_old_probe_does_not_show_that_the_nodes_are_new() {
+    for (now, adoption) in [(9_999, Adoption::Adopt), (10_000, Adoption::Renew)] {
+        let mut first_use = probed("-??");
+        for now in [0, now] {
+            assert_eq!(first_use.decide(NodeId::new(0), false, at(now)), Adoption::Undecided);
+        }
+        for node in [1, 2] {
+            first_use.handle_probe(NodeId::new(node), MarkerSeen::Absent, false);
+        }
+        assert_eq!(first_use.decide(NodeId::new(2), true, at(now)), adoption, "at {now} ms");
+    }
+}
+
+#[test]
 fn each_node_is_new_only_once_and_only_soon_after_the_first() {
     let mut first_use = probed("---");
     assert_eq!(first_use.decide(NodeId::new(0), true, at(0)), Adoption::Adopt);
